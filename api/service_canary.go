@@ -53,18 +53,14 @@ func (s *memberService) ReportCanary(ctx context.Context, req *pb.ReportCanaryRe
 }
 
 // skipCanaryReason returns the reason why a mitigation with an unusual match goes to all routers at
-// once, instead of to one canary router first. The reason is either that an operator requested it,
-// or that a node may still run a version that cannot read canary records. The result is "" if the
-// match is not unusual or the canary trial takes place.
+// once, instead of to one canary router first. The result is "" if the match is not unusual or the
+// canary trial takes place.
 func (s *Server) skipCanaryReason(ctx context.Context, requested bool, match *flowspec.Match, action attack.Action) string {
 	if match == nil || !decide.Unusual(match, action) {
 		return ""
 	}
 	if c, ok := auth.CallerFrom(ctx); ok && requested && c.Role != auth.Customer {
 		return "requested by " + string(c.Principal())
-	}
-	if s.ctrl.State().Level() < policy.LevelMembers {
-		return "the cluster is at a level without canaries: see tidegate cluster finalize"
 	}
 	return ""
 }

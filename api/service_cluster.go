@@ -51,10 +51,6 @@ func (s *clusterService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.S
 	}
 	if summary := s.deps.Collectors.Summary(st); summary.GetCollectors() > 0 {
 		out.Detection = summary
-	}
-	if out.GetDetection() != nil || st.Level() == policy.LevelDefence {
-		// At cluster level policy.LevelDefence, collectors send no status reports, so give advice
-		// even though no collector is known.
 		out.Advice = rollout.Advice(st, s.deps.Collectors.Detectors())
 	}
 	if s.deps.History.Failing() {
@@ -138,7 +134,7 @@ func routeSelectionFrom(req *pb.LocalStatusRequest) wanted.Part {
 		p.Keys = append(p.Keys, flowspec.Key(k))
 	}
 	if p.Most == 0 {
-		p.Most = math.MaxInt // Nodes that predate pagination send no limit and expect all routes.
+		p.Most = math.MaxInt // A request without a limit selects all routes.
 	}
 	return p
 }

@@ -62,7 +62,7 @@ func GoesInParts(method string, req any) bool {
 }
 
 // Invoke performs a unary call on cc. It sends a plan or apply request that is larger than PartSize
-// in parts, and falls back to a single message if the node is too old to support parts.
+// in parts.
 func Invoke(ctx context.Context, cc grpc.ClientConnInterface, method string, req, resp any, opts ...grpc.CallOption) error {
 	m, ok := req.(proto.Message)
 	if !ok || !GoesInParts(method, req) {
@@ -89,9 +89,6 @@ func Invoke(ctx context.Context, cc grpc.ClientConnInterface, method string, req
 			return &pb.ApplyPartsRequest{Part: part}
 		})
 		answer = r.GetResponse()
-	}
-	if status.Code(err) == codes.Unimplemented {
-		return cc.Invoke(ctx, method, req, resp, opts...)
 	}
 	if out, ok := resp.(proto.Message); ok && err == nil {
 		mergePart(out.ProtoReflect(), answer.ProtoReflect())

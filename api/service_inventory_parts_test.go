@@ -35,11 +35,9 @@ func manyCustomers(n int) []*pb.Document {
 	return docs
 }
 
-// countingConn counts unary calls and streams. If the field old is set, it simulates an older node
-// that lacks the multipart methods.
+// countingConn counts unary calls and streams.
 type countingConn struct {
 	grpc.ClientConnInterface
-	old            bool
 	unary, streams int
 }
 
@@ -49,15 +47,12 @@ func (c *countingConn) Invoke(ctx context.Context, method string, req, resp any,
 }
 
 func (c *countingConn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
-	if c.streams++; c.old {
-		method = "/tidegate.v1.InventoryService/NoSuchMethod"
-	}
+	c.streams++
 	return c.ClientConnInterface.NewStream(ctx, desc, method, opts...)
 }
 
 // TestInvokeSendsLargeRequestInParts checks that api.Invoke sends a large Plan or Apply in parts
-// with the same result as a single message, also through a follower, and that it falls back to a
-// unary call on an older node.
+// with the same result as a single message, also through a follower.
 func TestInvokeSendsLargeRequestInParts(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
@@ -94,10 +89,6 @@ func TestInvokeSendsLargeRequestInParts(t *testing.T) {
 		t.Errorf("got %d unary calls and %d streams, want 0 and 4", conn.unary, conn.streams)
 	}
 
-	old := &countingConn{ClientConnInterface: l.dial("n1", auth.Admin, "root"), old: true}
-	if err := api.Invoke(t.Context(), old, pb.InventoryService_Apply_FullMethodName, req, &pb.ApplyResponse{}); err != nil || old.unary != 1 {
-		t.Errorf("Apply() on an older node: got %d unary calls and error %v, want 1 and nil", old.unary, err)
-	}
 	viewer := l.dial("n1", auth.Viewer, "eve")
 	if err := api.Invoke(t.Context(), viewer, pb.InventoryService_Apply_FullMethodName, req, &pb.ApplyResponse{}); status.Code(err) != codes.PermissionDenied {
 		t.Errorf("Apply() as a viewer: error = %v, want PermissionDenied", err)

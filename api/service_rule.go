@@ -69,8 +69,8 @@ func routeReflectors(st *policy.State) []*pb.Reflector {
 type sessionKey struct{ node, router string }
 
 // indexSessions builds an index of the rule states that nodes reported, keyed by rule key and then
-// by session. It drops the keys that p does not select, because older nodes report all their rules.
-func indexSessions(nodes []nodeStatus, p wanted.Part) map[flowspec.Key]map[sessionKey]*pb.RuleOnSession {
+// by session.
+func indexSessions(nodes []nodeStatus) map[flowspec.Key]map[sessionKey]*pb.RuleOnSession {
 	out := make(map[flowspec.Key]map[sessionKey]*pb.RuleOnSession)
 	for _, n := range nodes {
 		for _, r := range n.speaker.GetRules() {
@@ -79,9 +79,6 @@ func indexSessions(nodes []nodeStatus, p wanted.Part) map[flowspec.Key]map[sessi
 				continue
 			}
 			k := flowspec.Key(raw)
-			if !p.Has(k) {
-				continue
-			}
 			if out[k] == nil {
 				out[k] = make(map[sessionKey]*pb.RuleOnSession)
 			}

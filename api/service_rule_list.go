@@ -171,7 +171,7 @@ func (s *ruleService) rulePage(ctx context.Context, q *ruleQuery, size int) (*pb
 		Silent: unreachableNodes(nodes), Read: s.readInfo(st), StillCarried: s.staleRuleNodesFromStatuses(nodes), NextPageToken: ruleKeyHex(part.Until),
 		Reflectors: routeReflectors(st),
 	}
-	sessions, without := indexSessions(nodes, part), quarantinesByRule(st)
+	sessions, without := indexSessions(nodes), quarantinesByRule(st)
 	for k, r := range q.selectedRules(st) {
 		if part.Until != "" && k > part.Until {
 			break

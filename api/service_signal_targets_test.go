@@ -9,7 +9,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidegate/tidegate/api/auth"
-	"github.com/tidegate/tidegate/policy"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -29,12 +28,6 @@ func TestDetectionSettingsReachDetectors(t *testing.T) {
 		return err
 	}
 	good := &pb.DetectionSettings{Mode: "observe", MinRate: "200Mbps", MinPackets: "50kpps", Trusted: []string{"198.51.100.0/24"}}
-	if err := apply("early", good); err == nil {
-		t.Error("Apply() of detection settings below cluster level 5 succeeded, want an error")
-	}
-	if err := l.fake.Put(&policy.PutLevel{Level: policy.LevelMax}); err != nil {
-		t.Fatal(err)
-	}
 	for name, bad := range map[string]*pb.DetectionSettings{
 		"mode": {Mode: "off"}, "min_rate": {MinRate: "200bps"}, "min_packets": {MinPackets: "5Mbps"}, "trusted": {Trusted: []string{"0.0.0.0/0"}},
 	} {

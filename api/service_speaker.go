@@ -78,25 +78,14 @@ func (s *memberService) WantedRoutes(ctx context.Context, req *pb.WantedRoutesRe
 	}
 	if req.GetWithRoutes() && out.GetRevision() > req.GetRevision() && s.ctrl.Belongs(c.Name) {
 		// A node that is not a member has no desired routes.
-		out.Routes = wantedRoutes(st, maxTime(st.At(), s.deps.Now()), req)
+		out.Routes = wantedRoutes(st, maxTime(st.At(), s.deps.Now()))
 	}
 	return out, nil
 }
 
-// wantedRoutes returns all routes that speakers should announce. A request without WithRules comes
-// from an older speaker that expects each key once, and gets only keys and router groups.
-//
-// A request without WithWithheld comes from a speaker that cannot withhold a rule from individual
-// routers. If a rule must be withheld from some router, such a speaker gets the route without the
-// rule, so that it cannot announce the rule to that router.
-func wantedRoutes(st *policy.State, now time.Time, req *pb.WantedRoutesRequest) []*pb.WantedRoute {
+// wantedRoutes returns all routes that speakers should announce.
+func wantedRoutes(st *policy.State, now time.Time) []*pb.WantedRoute {
 	var out []*pb.WantedRoute
-	if !req.GetWithRules() {
-		for k, r := range st.Routes() {
-			out = append(out, &pb.WantedRoute{Key: []byte(k), Groups: r.Groups})
-		}
-		return out
-	}
 	set := st.Wanted(policy.WantedInput{
 		Deadline: func(m *policy.Mitigation) wanted.Instant { return wanted.Instant(m.Left(now)) },
 		// A route stays desired until a log entry ends it, regardless of this node's clock.
@@ -107,14 +96,10 @@ func wantedRoutes(st *policy.State, now time.Time, req *pb.WantedRoutesRequest) 
 		withheld[k.Key] = append(withheld[k.Key], &pb.WantedRoute_Withheld{Router: k.Router, Code: string(k.Code), Why: k.Why})
 	}
 	for _, r := range set.Routes {
-		w := &pb.WantedRoute{Key: []byte(r.Key), Groups: r.Groups, Upstreams: r.Upstreams}
-		if off := withheld[r.Key]; len(off) == 0 || req.GetWithWithheld() {
-			w.Rule = r.Rule.String()
-			w.Med = r.MED
-			w.Remaining = durationpb.New(time.Duration(r.NotAfter))
-			w.Withheld = off
-		}
-		out = append(out, w)
+		out = append(out, &pb.WantedRoute{
+			Key: []byte(r.Key), Groups: r.Groups, Upstreams: r.Upstreams, Rule: r.Rule.String(), Med: r.MED,
+			Remaining: durationpb.New(time.Duration(r.NotAfter)), Withheld: withheld[r.Key],
+		})
 	}
 	return out
 }

@@ -135,25 +135,18 @@ func TestSpeakerOfRemovedNodeGetsNoRoutes(t *testing.T) {
 	}
 }
 
-// TestSpeakerReceivesRulesAndTheirExcludedRouters checks that a speaker that requests rules gets
-// each one as parseable text with its remaining lifetime. For a rule that is withheld from some
-// router, the speaker gets only the key, unless it also requests the list of those routers.
+// TestSpeakerReceivesRulesAndTheirExcludedRouters checks that a speaker gets each rule as
+// parseable text with its remaining lifetime, and with the routers from which it is withheld.
 func TestSpeakerReceivesRulesAndTheirExcludedRouters(t *testing.T) {
-	// The fields ask and askWithheld request the rules and the routers from which they are
-	// withheld. During a canary trial, only edge1 gets the rule.
+	// During a canary trial, only edge1 gets the rule.
 	for _, tt := range []struct {
-		name                                 string
-		ask, askWithheld, canary, quarantine bool
-		wantRule                             bool
-		wantWithheld                         []string
+		name               string
+		canary, quarantine bool
+		wantWithheld       []string
 	}{
-		{name: "rules not requested"},
-		{name: "rules requested", ask: true, wantRule: true},
-		{name: "canary trial", ask: true, canary: true},
-		{name: "quarantined at a router", ask: true, quarantine: true},
-		{name: "nothing is withheld", ask: true, askWithheld: true, wantRule: true},
-		{name: "canary trial, with withheld routers", ask: true, askWithheld: true, canary: true, wantRule: true, wantWithheld: []string{"edge2: canary"}},
-		{name: "quarantined, with withheld routers", ask: true, askWithheld: true, quarantine: true, wantRule: true, wantWithheld: []string{"edge1: quarantined"}},
+		{name: "nothing is withheld"},
+		{name: "canary trial", canary: true, wantWithheld: []string{"edge2: canary"}},
+		{name: "quarantined at a router", quarantine: true, wantWithheld: []string{"edge1: quarantined"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			l := newLab(t, "n1", "n2")
@@ -172,7 +165,7 @@ func TestSpeakerReceivesRulesAndTheirExcludedRouters(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			answer, err := member.WantedRoutes(t.Context(), &pb.WantedRoutesRequest{Revision: 1, WithRoutes: true, WithRules: tt.ask, WithWithheld: tt.askWithheld})
+			answer, err := member.WantedRoutes(t.Context(), &pb.WantedRoutesRequest{Revision: 1, WithRoutes: true, WithRules: true, WithWithheld: true})
 			if err != nil || len(answer.GetRoutes()) != 1 {
 				t.Fatalf("WantedRoutes() = %v, %v; want 1 route", answer, err)
 			}
@@ -187,12 +180,6 @@ func TestSpeakerReceivesRulesAndTheirExcludedRouters(t *testing.T) {
 			want, ok := l.fake.State().Route(flowspec.Key(got.GetKey()))
 			if !ok {
 				t.Fatalf("route = %v, want a key that exists in the state", got)
-			}
-			if !tt.wantRule {
-				if got.GetRule() != "" || got.GetMed() != 0 || got.GetRemaining() != nil {
-					t.Errorf("route = %v, want only the key and the groups", got)
-				}
-				return
 			}
 			rule, err := flowspec.ParseRule(got.GetRule())
 			if err != nil || !rule.Equal(want.Rule) || got.GetMed() == 0 || len(got.GetGroups()) == 0 || got.GetRemaining().AsDuration() != 10*time.Minute {

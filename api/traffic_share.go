@@ -9,8 +9,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/controller"
@@ -28,9 +26,6 @@ const (
 	counterQueryLead = 2 * time.Second
 	// shareTimeout is the timeout for sending one traffic update to a member.
 	shareTimeout = 5 * time.Second
-	// oldVersionBackoff is how long no updates are sent to a member whose version does not support
-	// ShareTraffic.
-	oldVersionBackoff = 10 * time.Minute
 )
 
 // trafficSharer replicates the leader's traffic data to the other members, and collects their
@@ -48,9 +43,6 @@ type trafficSharer struct {
 // shareTarget holds the state of sending traffic updates to one member.
 type shareTarget struct {
 	busy atomic.Bool
-	// notBefore is the time on the monotonic clock Deps.Elapsed before which no update is sent.
-	// Only the goroutine that has set the field busy may access it.
-	notBefore time.Duration
 }
 
 // memberCounts holds the counters of the routers that report to one member.
@@ -163,14 +155,7 @@ func (sh *trafficSharer) sendUpdate(ctx context.Context, stepEnded bool) {
 		}
 		sh.calls.Go(func() {
 			defer to.busy.Store(false)
-			if sh.deps.Elapsed() < to.notBefore {
-				return
-			}
-			switch err := sh.sendToMember(ctx, m, requests); status.Code(err) {
-			case codes.Unimplemented, codes.PermissionDenied:
-				to.notBefore = sh.deps.Elapsed() + oldVersionBackoff
-			default: // Other failures need no handling, because the next update follows soon.
-			}
+			_ = sh.sendToMember(ctx, m, requests) // A failure needs no handling, because the next update follows soon.
 		})
 	}
 }

@@ -32,15 +32,14 @@ func (r *failingConn) NewStream(context.Context, *grpc.StreamDesc, string, ...gr
 	return nil, status.Error(r.code, "no")
 }
 
-// TestShareTrafficBacksOffIfMemberDoesNotImplementIt checks that a member that does not implement
-// ShareTraffic is not called again for a while, whereas an unreachable member is retried soon.
-func TestShareTrafficBacksOffIfMemberDoesNotImplementIt(t *testing.T) {
+// TestShareTrafficRetriesFailingMember checks that a member that fails a call gets the next update.
+func TestShareTrafficRetriesFailingMember(t *testing.T) {
 	for _, row := range []struct {
 		name  string
 		code  codes.Code
 		asked int // calls in nine minutes, at two per 10 s step
 	}{
-		{"an older one", codes.Unimplemented, 1},
+		{"one that refuses", codes.PermissionDenied, 108},
 		{"one that is gone", codes.Unavailable, 108},
 	} {
 		t.Run(row.name, func(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 // cluster level (the version of the log format) is not known yet.
 func (c *Controller) Preview(_ context.Context, cmd Command) (decide.Decision, policy.Index, error) {
 	s := c.State()
-	if s.Index() == 0 {
+	if s.Level() < policy.LevelMin { // No leader has set or raised the level yet.
 		return decide.Decision{}, 0, c.notLeaderError()
 	}
 	now, _ := c.tracker.resumeLogTime(s, c.deps.Elapsed())
@@ -73,7 +73,7 @@ func (c *Controller) checkApplySize(r decide.Request, s *policy.State) error {
 	if len(changes) <= largeApplyThreshold {
 		return nil
 	}
-	return codec.Fits(s.Level(), changes)
+	return codec.Fits(changes)
 }
 
 // prevalidateCommand validates the documents of cmd, if any, against the State s, and returns cmd

@@ -4,7 +4,6 @@ package controller
 
 import (
 	"encoding/base64"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
@@ -81,18 +80,6 @@ func TestLargeApplyReplicatesUpToSizeLimit(t *testing.T) {
 	})
 }
 
-// TestEntrySizeLimitDependsOnClusterLevel checks that 4,000 documents fit into one entry at
-// LevelRelease, and that at LevelMembers the error recommends finalizing the cluster.
-func TestEntrySizeLimitDependsOnClusterLevel(t *testing.T) {
-	changes := (&decide.ApplyRequest{Documents: incompressibleDocuments(4000)}).Changes(policy.NewState())
-	if err := codec.Fits(policy.LevelRelease, changes); err != nil {
-		t.Errorf("Fits(LevelRelease) = %v, want nil", err)
-	}
-	if err := codec.Fits(policy.LevelMembers, changes); !errors.Is(err, ErrTooLarge) || !strings.Contains(err.Error(), "tidegate cluster finalize raises the limit to 8 MiB") {
-		t.Errorf("Fits(LevelMembers) = %v, want ErrTooLarge that recommends cluster finalize", err)
-	}
-}
-
 // TestFitsIsAccurateNearEntrySizeLimit checks that codec.Fits accepts changes at 98 % of the entry
 // size limit and rejects changes at 102 %.
 func TestFitsIsAccurateNearEntrySizeLimit(t *testing.T) {
@@ -101,7 +88,7 @@ func TestFitsIsAccurateNearEntrySizeLimit(t *testing.T) {
 		t.Fatal(err)
 	}
 	docs := incompressibleDocuments(60_000)
-	some, err := codec.PackItem(policy.LevelRelease, codec.Item{Changes: (&decide.ApplyRequest{Documents: docs[:4000]}).Changes(policy.NewState())})
+	some, err := codec.PackItem(codec.Item{Changes: (&decide.ApplyRequest{Documents: docs[:4000]}).Changes(policy.NewState())})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -112,7 +99,7 @@ func TestFitsIsAccurateNearEntrySizeLimit(t *testing.T) {
 		fits    bool
 	}{{98, true}, {102, false}} {
 		changes := (&decide.ApplyRequest{Documents: docs[:most*row.percent/100]}).Changes(policy.NewState())
-		if err := codec.Fits(policy.LevelRelease, changes); (err == nil) != row.fits {
+		if err := codec.Fits(changes); (err == nil) != row.fits {
 			t.Errorf("Fits at %d %% of the limit = %v, want fits = %t", row.percent, err, row.fits)
 		}
 	}

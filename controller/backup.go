@@ -251,7 +251,7 @@ func (c *Controller) removeOtherMembers(s *policy.State, last raft.Log, reason s
 	if names == nil {
 		return nil, nil
 	}
-	body, err := codec.PackItem(s.Level(), it)
+	body, err := codec.PackItem(it)
 	if err != nil {
 		return nil, err
 	}

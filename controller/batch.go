@@ -144,7 +144,7 @@ func refusedDecision(code reason.Code, err error) decide.Decision {
 // On error, the batch keeps its previous items. The argument prepacked optionally holds document
 // changes that are already encoded.
 func (b *batch) addItem(e policy.Entry, changes []policy.Change, prepacked *codec.PackedDocuments) error {
-	packed, read, err := prepacked.Pack(b.state.Level(), codec.Item{By: e.By, Reason: e.Reason, RequestID: e.RequestID, Changes: changes})
+	packed, read, err := prepacked.Pack(codec.Item{By: e.By, Reason: e.Reason, RequestID: e.RequestID, Changes: changes})
 	if err != nil {
 		return err
 	}

@@ -23,8 +23,8 @@ func TestLargeRenewalIsSplitAcrossEntries(t *testing.T) {
 	for id := policy.MitigationID(1); id <= 40; id++ {
 		m, _ := f.state.Load().Mitigation(id)
 		cp := *m
-		// A random note of 20 KiB makes each mitigation large even when it is compressed.
-		note := make([]byte, 20<<10)
+		// A random note of 320 KiB makes each mitigation large even when it is compressed.
+		note := make([]byte, 320<<10)
 		for i := range note {
 			note[i] = '!' + byte(r.IntN(90))
 		}

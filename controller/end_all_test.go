@@ -94,7 +94,7 @@ func TestPropertyEndingAllMitigationsFitsOneEntry(t *testing.T) {
 				}
 			}
 			t.Logf("%d octets, %d before compression; decided in %s, applied in %s (starting them took %s)", len(data), b.size, decided, applied, started)
-			if entry, body := codec.EntryLimits(policy.LevelFirst); len(data) > entry/8 || b.size > body/16 {
+			if entry, body := codec.MaxEntry/16, 16<<20; len(data) > entry/8 || b.size > body/16 {
 				t.Errorf("the entry has %d bytes, %d before compression; want at most %d and %d", len(data), b.size, entry/8, body/16)
 			}
 			if applied > 4*started { // both take less than a second on an idle machine

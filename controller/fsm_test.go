@@ -35,7 +35,7 @@ func testFSM(t testing.TB) *fsm {
 // they were decided.
 func (f *fsm) mustPack(t testing.TB, base policy.Index, at time.Time, changes ...policy.Change) []byte {
 	t.Helper()
-	it, err := codec.PackItem(f.state.Load().Level(), codec.Item{By: operator, Reason: "test", Changes: changes})
+	it, err := codec.PackItem(codec.Item{By: operator, Reason: "test", Changes: changes})
 	if err != nil {
 		t.Fatal(err)
 	}

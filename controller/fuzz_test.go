@@ -13,7 +13,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/tidegate/tidegate/controller/internal/codec"
-	"github.com/tidegate/tidegate/policy"
 )
 
 // FuzzUnpack checks that every entry that Unpack accepts survives a round trip unchanged, and does
@@ -23,7 +22,7 @@ func FuzzUnpack(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	for name := range fixtures() {
+	for _, name := range goldenLogs() {
 		text, err := os.ReadFile(filepath.Join("testdata", name+".log"))
 		if err != nil {
 			f.Fatal(err)
@@ -43,7 +42,7 @@ func FuzzUnpack(f *testing.F) {
 		}
 		var items [][]byte
 		for _, it := range env.Items {
-			b, err := codec.PackItem(policy.LevelMax, it)
+			b, err := codec.PackItem(it)
 			if err != nil {
 				t.Fatalf("PackItem of an unpacked item = %v, want nil", err)
 			}
@@ -71,7 +70,7 @@ func FuzzUnpack(f *testing.F) {
 
 func packItems(items []codec.Item) (out [][]byte, err error) {
 	for _, it := range items {
-		b, err := codec.PackItem(policy.LevelMax, it)
+		b, err := codec.PackItem(it)
 		if err != nil {
 			return nil, err
 		}

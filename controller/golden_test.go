@@ -5,7 +5,6 @@ import (
 	"encoding/hex"
 	"flag"
 	"fmt"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
@@ -15,18 +14,15 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/hashicorp/raft"
 
-	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller/internal/codec"
 	"github.com/tidegate/tidegate/policy"
-	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
-	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-var update = flag.Bool("update", false, "rewrite the golden files of the tests that run; for TestLogsAndSnapshotsOfEarlierBuildsAreReadable, use it only for a new format")
+var update = flag.Bool("update", false, "rewrite the golden files of the tests that run")
 
-// fixture builds a raft log for a golden file, and applies each entry to an FSM.
+// fixture builds a raft log, and applies each entry to an FSM.
 type fixture struct {
 	t    *testing.T
 	f    *fsm
@@ -56,179 +52,18 @@ func (x *fixture) decide(r decide.Request) {
 	x.add(d.Changes...)
 }
 
-// fixtures returns the builders of the golden logs, by name. level3 has no builder: it contains
-// every field of every document as the first release wrote it, and is never regenerated.
-func fixtures() map[string]func(x *fixture) {
-	return map[string]func(x *fixture){"level1": everyChange, "rates": rateLimits, "actions": everyAction, "audit": audited, "approvals": approvals, "holds": freezesAndQuarantines, "level3": nil, "links": everyLink}
-}
-
-// freezesAndQuarantines builds a log with freezes and quarantines: timed and unlimited, replaced,
-// ended, released and automatic.
-func freezesAndQuarantines(x *fixture) {
-	x.add(&policy.BeginAudit{})
-	for _, d := range baseDocuments() {
-		x.add(&policy.PutDocument{Document: d})
-	}
-	x.decide(&decide.SignalRequest{Signal: signal("fnm", "one", 1, "203.0.113.40/32")})
-	x.decide(&decide.FreezeRequest{Duration: time.Hour})
-	x.decide(&decide.UnfreezeRequest{})
-	x.decide(&decide.QuarantineRequest{Source: "fnm", Duration: 2 * time.Hour})
-	x.decide(&decide.QuarantineRequest{Source: "tap"})
-	x.decide(&decide.QuarantineRequest{Source: "tap", Duration: time.Hour})
-	x.decide(&decide.QuarantineRequest{Source: "flow", Duration: time.Hour, Automatic: true})
-	x.decide(&decide.QuarantineRequest{Source: "gone"})
-	x.decide(&decide.ReleaseRequest{Source: "gone"})
-	x.decide(&decide.WithdrawAllRequest{Freeze: true})
-}
-
-// approvals builds a log with pending, approved and rejected requests for starts, an escalation
-// step, a hold-down and bulk withdrawals. It includes one break-glass start.
-func approvals(x *fixture) {
-	x.add(&policy.BeginAudit{})
-	for _, d := range baseDocuments() {
-		x.add(&policy.PutDocument{Document: d})
-	}
-	sg := inventory.DefaultSafeguards()
-	sg.ApprovalAddresses, sg.ApprovalWithdrawals, sg.ApprovalTimeout = 4, 1, 10*time.Minute
-	x.add(&policy.PutDocument{Document: sg}, &policy.PutDocument{Document: &inventory.Policy{
-		Name: "asks", Priority: 9, Vectors: []attack.Vector{"ntp_amplification"}, Mode: inventory.ModeApprove, Action: attack.Action{Kind: attack.Discard}, Lifetime: time.Hour,
-	}}, &policy.PutDocument{Document: &inventory.Policy{
-		Name: "climbs", Priority: 9, Vectors: []attack.Vector{"dns_amplification"}, Lifetime: time.Hour, Quiet: 5 * time.Minute, Relax: inventory.RelaxApprove,
-		Ladder: []inventory.Step{
-			{Action: attack.Action{Kind: attack.RateLimit, Rate: 1e6}},
-			{Action: attack.Action{Kind: attack.Discard}, After: time.Second, Mode: inventory.ModeApprove},
-		},
-	}})
-	asks := func(attack, target string) {
-		sig := signal("fnm", attack, 1, target)
-		sig.Vector = "ntp_amplification"
-		x.decide(&decide.SignalRequest{Signal: sig})
-	}
-	asks("one", "203.0.113.40/32")
-	asks("two", "203.0.113.44/32")
-	asks("three", "203.0.113.48/32")
-	second := func(r decide.Request) {
-		x.t.Helper()
-		s := x.f.state.Load()
-		d := decide.Decide(s, r, policy.Entry{Index: s.Index() + 1, At: x.at().Add(9 * time.Second), By: "approver/bob", Reason: "golden"})
-		if len(d.Changes) == 0 {
-			x.t.Fatalf("Decide(%+v): verdict %+v without changes, want changes", r, d.Verdict)
-		}
-		x.add(d.Changes...)
-	}
-	second(&decide.ApproveRequest{Mitigation: 1})
-	second(&decide.RejectRequest{Mitigation: 2})
-	for i, attack := range []string{"four", "five"} {
-		x.decide(&decide.SignalRequest{Signal: signal("fnm", attack, 1, "203.0.113."+itoa(52+4*i)+"/32")})
-	}
-	s := x.f.state.Load()
-	m, _ := s.Mitigation(5)
-	at := m.StepSince.Add(5 * time.Second)
-	d := decide.Decide(s, &decide.EscalateRequest{Reports: []policy.AttackReport{{ID: 4, At: at}, {ID: 5, At: at}}},
-		policy.Entry{Index: s.Index() + 1, At: at, By: "member/n1", Reason: "golden"})
-	x.add(d.Changes...)
-	second(&decide.ApproveRequest{Mitigation: 5})
-	over := signal("fnm", "five", 2, "203.0.113.56/32")
-	over.Kind = attack.SignalEnd
-	x.decide(&decide.SignalRequest{Signal: over})
-	x.decide(&decide.StartRequest{
-		Targets: []netip.Prefix{pfx("203.0.113.64/29")}, Match: flowspec.Match{Family: flowspec.IPv4}, Action: attack.Action{Kind: attack.Discard}, BreakGlass: true,
-	})
-	x.decide(&decide.WithdrawAllRequest{})
-	x.decide(&decide.WithdrawAllRequest{Customer: "uni"})
-	second(&decide.RejectRequest{Order: 1})
-}
-
-// everyChange builds a log with the basic kinds of change: leases, documents, mitigations, attacks
-// and results.
-func everyChange(x *fixture) {
-	x.add(&policy.PutLease{})
-	docs := []policy.Change{
-		&policy.PutDocument{Document: &inventory.ProtectedBlock{
-			Name: "resolvers", Kind: inventory.BlockResolver, Prefixes: []netip.Prefix{pfx("203.0.113.53/32")}, Note: "golden",
-		}},
-		&policy.PutDocument{Document: inventory.DefaultSafeguards()},
-	}
-	for _, d := range baseDocuments() {
-		docs = append(docs, &policy.PutDocument{Document: d})
-	}
-	x.add(docs...)
-	for i := range 5 {
-		s := x.f.state.Load()
-		sig := signal("fnm", "attack-"+itoa(i), 1, "203.0.113."+itoa(40+10*i)+"/32")
-		d := decide.Decide(s, &decide.SignalRequest{Signal: sig}, policy.Entry{Index: s.Index() + 1, At: x.at().Add(time.Second * 9), By: "detector/fnm"})
-		if d.Verdict.Kind != policy.Mitigated {
-			x.t.Fatalf("signal: verdict = %+v, want Mitigated", d.Verdict)
-		}
-		x.add(append(d.Changes, &policy.PutResult{Result: policy.Result{RequestID: policy.RequestID(itoa(i)), By: operator, Verdict: d.Verdict}})...)
-	}
-	s := x.f.state.Load()
-	d := decide.Decide(s, &decide.WithdrawRequest{ID: 2}, policy.Entry{Index: s.Index() + 1, At: x.at().Add(time.Minute), By: operator})
-	x.add(d.Changes...)
-	x.add(&policy.DeleteDocument{Ref: inventory.DocumentRef{Kind: inventory.KindPolicy, Name: "all"}})
-}
-
-// rateLimits builds a log in which several mitigations own the same routes and differ in their
-// action or rate.
-func rateLimits(x *fixture) {
-	for _, d := range baseDocuments() {
-		x.add(&policy.PutDocument{Document: d})
-	}
-	for i, a := range []attack.Action{{Kind: attack.RateLimit, Rate: 2e6}, {Kind: attack.RateLimit, Rate: 1e6}, {Kind: attack.Discard}} {
-		x.decide(&decide.StartRequest{
-			Targets: []netip.Prefix{pfx("203.0.113.40/32"), pfx("203.0.113.48/32")}, Match: flowspec.Match{Family: flowspec.IPv4},
-			Action: a, Lifetime: time.Duration(i+1) * 10 * time.Minute,
-		})
-	}
-	x.add(&policy.PutDocument{Document: &inventory.Policy{Name: "all", Action: attack.Action{Kind: attack.RateLimit, Rate: 125}, Lifetime: time.Hour}})
-	x.add(&policy.EndMitigation{ID: 3, Cause: policy.EndWithdrawn})
-}
-
-// everyAction builds a log with a mitigation for each kind of action, and with a router and
-// safeguards for blackholes.
-func everyAction(x *fixture) {
-	for _, d := range baseDocuments() {
-		x.add(&policy.PutDocument{Document: d})
-	}
-	sg := inventory.DefaultSafeguards()
-	sg.ShortestRTBHIPv4, sg.MaxRTBHRoutes = 30, 4
-	x.add(&policy.PutDocument{Document: sg}, &policy.PutDocument{Document: &inventory.Router{
-		Name: "bh", Address: netip.MustParseAddr("192.0.2.9"), ASN: 64500, Group: "edge", MaxPrefix: 100, Carries: wanted.RTBH,
-		DiscardIPv4: netip.MustParseAddr("192.0.2.1"), DiscardIPv6: netip.MustParseAddr("100::1"), AcceptUntested: true, MaxEntries: 9,
-	}})
-	for i, a := range []attack.Action{
-		{Kind: attack.RateLimitPackets, Packets: 5000, Sample: true, Continue: true},
-		{Kind: attack.Redirect, Target: flowspec.RouteTargetAS(64500, 666), Sample: true},
-		{Kind: attack.Redirect, Target: flowspec.RouteTargetAS(4200000000, 666)},
-		{Kind: attack.Redirect, Target: flowspec.RouteTargetAddress(netip.MustParseAddr("192.0.2.7"), 666)},
-		{Kind: attack.RedirectIP, Address: netip.MustParseAddr("192.0.2.8"), Copy: true},
-		{Kind: attack.Mark, DSCP: 46},
-		{Kind: attack.RTBH},
-	} {
-		x.decide(&decide.StartRequest{
-			Targets: []netip.Prefix{pfx("203.0.113." + itoa(40+4*i) + "/31")}, Match: flowspec.Match{Family: flowspec.IPv4}, Action: a,
-		})
-	}
-}
-
-// audited builds a log with an audit chain. Every later version must compute the same hashes from
-// it.
-func audited(x *fixture) {
-	x.add(&policy.BeginAudit{}, &policy.PutLease{})
-	everyChange(x)
+// goldenLogs returns the names of the logs in testdata. Earlier builds wrote them, so they are never
+// regenerated. level3 contains every field of every document as the first release wrote it.
+func goldenLogs() []string {
+	return []string{"level1", "rates", "actions", "audit", "approvals", "holds", "level3", "links"}
 }
 
 // TestLogsAndSnapshotsOfEarlierBuildsAreReadable checks that logs and snapshots written by earlier
 // builds are still readable and yield the same state. Formats may be extended, but the meaning of
 // these files must never change.
 func TestLogsAndSnapshotsOfEarlierBuildsAreReadable(t *testing.T) {
-	for name, build := range fixtures() {
-		t.Run(name, func(t *testing.T) {
-			if *update && build != nil {
-				writeGolden(t, name, build)
-			}
-			checkGolden(t, name)
-		})
+	for _, name := range goldenLogs() {
+		t.Run(name, func(t *testing.T) { checkGolden(t, name) })
 	}
 }
 
@@ -298,7 +133,7 @@ func TestDocumentEncodingMatchesFirstRelease(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, it := range env.Items {
-			got, err := codec.PackItem(policy.LevelRelease, it)
+			got, err := codec.PackItem(it)
 			if err != nil || !bytes.Equal(got, it.Raw) {
 				t.Errorf("%T: written as %x, error %v, want %x", it.Changes[0], got, err, it.Raw)
 			}
@@ -350,26 +185,4 @@ func summary(s *policy.State) string {
 	// differs stops.
 	fmt.Fprintf(&b, "digest %x\n", s.Digest())
 	return b.String()
-}
-
-func writeGolden(t *testing.T, name string, build func(x *fixture)) {
-	t.Helper()
-	x := &fixture{t: t, f: testFSM(t)}
-	build(x)
-	var b strings.Builder
-	for _, l := range x.logs {
-		fmt.Fprintf(&b, "%d %x\n", l.Index, l.Data)
-	}
-	var snap bytes.Buffer
-	if err := codec.WriteSnapshot(&snap, x.f.state.Load(), nil); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.MkdirAll("testdata", 0o755); err != nil {
-		t.Fatal(err)
-	}
-	for end, data := range map[string][]byte{".log": []byte(b.String()), ".snapshot": snap.Bytes(), ".summary": []byte(summary(x.f.state.Load()))} {
-		if err := os.WriteFile(filepath.Join("testdata", name+end), data, 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
 }

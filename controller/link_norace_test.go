@@ -51,7 +51,7 @@ func TestLargeLinkReportFitsSmallLogEntry(t *testing.T) {
 		if d.Verdict.Kind != policy.Merged {
 			t.Fatalf("verdict = %+v, want Merged", d.Verdict)
 		}
-		b, err := codec.PackItem(policy.LevelMax, codec.Item{By: e.By, Changes: d.Changes})
+		b, err := codec.PackItem(codec.Item{By: e.By, Changes: d.Changes})
 		if err != nil {
 			t.Fatal(err)
 		}

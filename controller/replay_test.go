@@ -25,7 +25,7 @@ func TestReplayMatchesApplyAndStopsAtBadEntry(t *testing.T) {
 	}
 	for i, reason := range []string{"small", long.String(), "small"} {
 		s := source.state.Load()
-		it, err := codec.PackItem(s.Level(), codec.Item{By: operator, Reason: reason, Changes: []policy.Change{&policy.PutLease{}}})
+		it, err := codec.PackItem(codec.Item{By: operator, Reason: reason, Changes: []policy.Change{&policy.PutLease{}}})
 		if err != nil {
 			t.Fatal(err)
 		}

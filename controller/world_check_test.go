@@ -379,7 +379,7 @@ func (sc *scene) claims() map[flowspec.Key][]routeClaim {
 	}
 	for _, cs := range out {
 		slices.SortFunc(cs, func(a, b routeClaim) int {
-			if c := cmp.Compare(a.letsThrough(), b.letsThrough()); c != 0 && sc.s.Level() >= policy.LevelDefence {
+			if c := cmp.Compare(a.letsThrough(), b.letsThrough()); c != 0 {
 				return c
 			}
 			return cmp.Or(int(b.m.Origin)-int(a.m.Origin), severityOf(b.m.Action)-severityOf(a.m.Action), cmp.Compare(rateLimitOf(a.rule), rateLimitOf(b.rule)), cmp.Compare(a.m.ID, b.m.ID))

@@ -577,7 +577,7 @@ func (w *world) injectFault(data []byte, fault func(*codec.Envelope) bool) ([]by
 		if len(it.Changes) == 0 {
 			it.Changes = []policy.Change{&policy.PutLease{}}
 		}
-		b, err := codec.PackItem(policy.Level(env.Level), it)
+		b, err := codec.PackItem(it)
 		if err != nil {
 			return nil, err
 		}

@@ -27,8 +27,8 @@ func (s *State) putLegacyConfidence(c *PutLegacyConfidence) error {
 }
 
 // HasLegacyConfidence reports whether a document was written for the confidence values used below
-// cluster level LevelOutcome. While the cluster is below that level, it is true for every document.
+// cluster level LevelOutcome.
 func (s *State) HasLegacyConfidence(ref inventory.DocumentRef) bool {
 	_, marked := s.legacyConfidence.Get(documentKey(ref))
-	return marked || s.Level() < LevelOutcome
+	return marked
 }

@@ -1,10 +1,6 @@
-// This file recognises texts that other versions write or that the raft log stores. They must keep
-// their wording:
-//
-//   - OmittedSignature, because an older leader reports omitted signatures only in the text of its
-//     verdict.
-//   - The prefixes of a BGP notification, because QuarantinedRule stores the notification only as
-//     text, and all nodes must agree on whether the quarantine applies.
+// This file holds texts that the raft log stores, and that must therefore keep their wording.
+// QuarantinedRule stores a BGP notification only as text, and all nodes must agree on whether the
+// quarantine applies.
 
 package policy
 
@@ -12,15 +8,6 @@ import "strings"
 
 // OmittedSignature begins the warning about a signature that got no rule.
 const OmittedSignature = "NOT mitigated: signature "
-
-// OmittedSignatures extracts the warnings about omitted signatures from the text of an older node's
-// verdict. The text also quotes the detector, so callers should prefer the Omitted field.
-func (v *Verdict) OmittedSignatures() string {
-	if i := strings.Index(v.Reason.Text, OmittedSignature); i >= 0 {
-		return v.Reason.Text[i:]
-	}
-	return ""
-}
 
 // These prefixes begin a BGP notification as GoBGP formats it.
 const (

@@ -3,11 +3,6 @@ package policy
 import (
 	"fmt"
 	"reflect"
-	"strings"
-
-	"github.com/tidegate/tidegate/bgp/profile"
-	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/policy/inventory"
 )
 
 // Level is the cluster level: the version of the raft log format that all members understand.
@@ -56,71 +51,15 @@ const (
 //
 // An older node stops when it reads an unknown change type, field or field value (such as a new
 // router profile), so each addition needs a level. Fields declare it in their struct tag (see
-// hashedFields). Change types and values declare it here. A change such as RevokeToken needs no
-// level of its own, because the record that it ends already required one.
+// hashedFields). A change type or a value that is newer than LevelMin must declare it here, unless
+// it always comes with a tagged field.
 func LevelOf(c Change) Level {
 	switch c.(type) {
 	case *PutLinks, *PutLinkPlan, *PutLinkBlock:
 		// These changes can be large, and all their fields have the same level.
 		return LevelRelease
 	}
-	need := levelOfFields(reflect.ValueOf(c))
-	switch c := c.(type) {
-	case *NoteMailed:
-		if c.Mailed.What == EventUnreached || c.Mailed.What == EventMailDelayed {
-			return LevelDefence
-		}
-		return LevelRelease
-	case *NoteDifferences, *RevokeSignIns:
-		return LevelRelease
-	case *NoteLinkDay, *PutLetter:
-		return max(need, LevelRelease)
-	case *PutToken, *PutQuarantinedRule, *PutMember, *RemoveMember, *MoveLeader:
-		return max(need, LevelMembers)
-	case *PutMitigation:
-		if c.Mitigation != nil && c.Mitigation.Canary != (Canary{}) {
-			return max(need, LevelMembers)
-		}
-	case *PutDocument:
-		return max(need, levelOfFieldValues(c.Document))
-	case *PutOrder: // An apply request contains the documents to be applied.
-		for _, d := range c.Order.Documents {
-			need = max(need, levelOfFieldValues(d))
-		}
-	}
-	return need
-}
-
-// levelOfFieldValues returns the cluster level that d requires because it uses a newer value in a
-// field that has no level tag.
-func levelOfFieldValues(d inventory.Document) Level {
-	switch d := d.(type) {
-	case *inventory.Safeguards:
-		if d.CanaryTime != 0 || d.CanaryRouter != "" {
-			return LevelMembers
-		}
-	case *inventory.Router:
-		if d.Profile == profile.FreeRtr || d.ClientProfile == profile.FreeRtr {
-			// A leader of an older version does not know this profile, and would send such a router
-			// every rule.
-			return LevelIncident
-		}
-		if d.Carries == wanted.Upstream {
-			return LevelRelease
-		}
-	case *inventory.Upstream:
-		if d.MonitoredOnly() { // A leader of an older version would ask it for blackholes.
-			return LevelNetwork
-		}
-	case *inventory.Policy:
-		if d.Require == inventory.RequireProposal || d.TakesDoubtful() {
-			return LevelOutcome
-		}
-		if strings.Contains(d.When, "inseparable") { // Older nodes cannot compile this variable.
-			return LevelDefence
-		}
-	}
-	return LevelFirst
+	return levelOfFields(reflect.ValueOf(c))
 }
 
 // levelOfFields returns the highest cluster level among the non-empty fields of v, including nested
@@ -158,11 +97,6 @@ func (c *PutLevel) auditObject() string { return fmt.Sprintf("Level/%d", c.Level
 // Level returns the level of the cluster.
 func (s *State) Level() Level { return max(s.level, LevelFirst) }
 
-// Composes reports whether the cluster level supports composition, which adds or withholds rules so
-// that the strongest action applies where mitigations overlap. Below that level, a rule that would
-// weaken another rule is refused.
-func (s *State) Composes() bool { return s.Level() >= LevelDefence }
-
 func (s *State) putLevel(c *PutLevel) error {
 	if c == nil || c.Level < s.Level() {
 		return fmt.Errorf("cannot lower the cluster level from %d: %w", s.Level(), ErrBadChange)
@@ -171,9 +105,9 @@ func (s *State) putLevel(c *PutLevel) error {
 		return fmt.Errorf("cannot continue at cluster level %d, this version supports levels up to %d: %w",
 			c.Level, LevelMax, ErrUnknownChange)
 	}
-	composed := s.Composes()
+	sorted := s.strongerClaimWins()
 	s.level = c.Level
-	if s.Composes() && !composed {
+	if s.strongerClaimWins() && !sorted {
 		s.resortAllClaims()
 	}
 	return nil

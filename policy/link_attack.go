@@ -31,7 +31,7 @@ func (s *State) LinkAttacks(id inventory.CustomerID) iter.Seq[*links.Letter] {
 // recorded peak if it is sufficiently larger. The result is nil if there is nothing to record.
 func (s *State) LinkAttackChanges(a links.Attack, day links.Day) []Change {
 	link, ok := s.Link(a.Link)
-	if !ok || link.Customer.ID == "" || s.Level() < LevelDefence {
+	if !ok || link.Customer.ID == "" {
 		// A link without a customer has left the inventory.
 		return nil
 	}

@@ -209,7 +209,7 @@ type Mitigation struct {
 	Diversion Diversion `level:"4"`
 
 	// Uncomposed is true if the mitigation overlapped another one when the cluster was raised to
-	// the level that composes overlapping mitigations (see State.Composes). Two such mitigations
+	// the level that composes overlapping mitigations (LevelDefence). Two such mitigations
 	// keep their previous order of precedence, so that finalizing an upgrade changes no rule.
 	Uncomposed bool `level:"5"`
 	// FalseAlarm is true if the mitigation was withdrawn because its traffic was legitimate. It

@@ -137,7 +137,7 @@ func (m *Mitigation) TakesAll() bool {
 // must be an unshared copy.
 func (s *State) queueNotice(old, m *Mitigation) {
 	kind := noticeKindForChange(old, m)
-	if kind == "" || s.Level() < LevelRelease {
+	if kind == "" || !s.queuesNotices() {
 		return
 	}
 	c, ok := s.Customer(m.Customer)

@@ -122,11 +122,10 @@ func (s *State) ProviderRules(r *inventory.Router, trials ...*Mitigation) []Prov
 }
 
 // ProviderClaims returns the claims to the rule with key k at the named router of a provider.
-// Unlike Claims, it includes split and merged rules. It returns nil below LevelNetwork, because
-// older nodes do not keep the quarantine of such a rule.
+// Unlike Claims, it includes split and merged rules.
 func (s *State) ProviderClaims(router string, k flowspec.Key) []Claim {
 	r, known := s.Router(router)
-	if !known || !r.Provider || s.Level() < LevelNetwork {
+	if !known || !r.Provider {
 		return nil
 	}
 	var claims []Claim

@@ -44,11 +44,6 @@ type Entry struct {
 	// Precomputed optionally holds the result of applying the first changes of the item (see
 	// State.Precompute). It speeds up State.Apply without affecting the result.
 	Precomputed *Precomputed
-	// Tried is the former name of the field Precomputed. It is ignored, which does not affect the
-	// result of State.Apply.
-	//
-	// Deprecated: Set Precomputed.
-	Tried *Precomputed
 	// Outbound is the deciding node's latest check for traffic from unassigned addresses, or nil if
 	// it has none. Only decide.Decide reads it.
 	Outbound *OutboundCheck

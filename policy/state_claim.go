@@ -136,10 +136,10 @@ func RateOf(r *flowspec.Rule) float64 {
 	return math.Inf(1)
 }
 
-// compareClaims orders two claims to the same key. If the cluster composes mitigations, the
-// stronger action comes first. Otherwise, and for ties, compareClaimsByOrigin decides.
+// compareClaims orders two claims to the same key. The stronger action comes first, and
+// compareClaimsByOrigin decides ties.
 func (s *State) compareClaims(a, b Claim) int {
-	if c := cmp.Compare(a.Weakness(), b.Weakness()); c != 0 && s.Composes() {
+	if c := cmp.Compare(a.Weakness(), b.Weakness()); c != 0 && s.strongerClaimWins() {
 		return c
 	}
 	return compareClaimsByOrigin(a, b)

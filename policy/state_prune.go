@@ -68,7 +68,7 @@ func (s *State) endedMitigationsToEvict(n int) []*keyedMitigation {
 	passed := 0
 	for m := range s.endedWithoutNotices.Values() {
 		// The table has MaxOver+n items, so enough remain after skipping.
-		if s.Level() >= LevelRelease && passed < maxPruneSkips && s.isWithdrawnDuringAttack(m.Mitigation) {
+		if s.keepsWithdrawnMitigations() && passed < maxPruneSkips && s.isWithdrawnDuringAttack(m.Mitigation) {
 			passed++
 		} else if out = append(out, m); len(out) == n {
 			break
@@ -98,7 +98,7 @@ func (s *State) isWithdrawnDuringAttack(m *Mitigation) bool {
 // be processed.
 func (s *State) attackToEvict() *Attack {
 	_, oldest, _ := s.attacksByTime.Min()
-	if s.Level() < LevelRelease {
+	if !s.keepsNeededAttacks() {
 		return oldest
 	}
 	if a := s.oldestUnneededAttack(); a != nil {

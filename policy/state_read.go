@@ -249,12 +249,6 @@ func (s *State) ActiveCountOfPolicy(name string) int {
 	return n
 }
 
-// ActiveAround yields the active mitigations of a customer that have a destination containing or
-// equal to one of ps, in ID order.
-func (s *State) ActiveAround(c inventory.CustomerID, ps []netip.Prefix) iter.Seq[*Mitigation] {
-	return s.ActiveNear(c, ps, false)
-}
-
 // ActiveNear yields the active mitigations of a customer that have a destination containing or
 // equal to one of the prefixes ps, in ID order. If the argument inner is true, it also yields those
 // that have a destination inside one of the prefixes.

@@ -110,7 +110,7 @@ func (s *State) pruneQuarantinedRules() {
 	for u := range s.quarantinedRules.Values() {
 		_, wanted := s.routes.Get([]byte(u.Key))
 		router, routerExists := s.Router(u.Router)
-		mayBeDerived := routerExists && router.Provider && s.offloaded.N > 0 && s.Level() >= LevelNetwork
+		mayBeDerived := routerExists && router.Provider && s.offloaded.N > 0 && s.keepsDerivedQuarantines()
 		needed := routerExists && (wanted || mayBeDerived)
 		if !needed || !s.at.Before(u.Until) {
 			obsolete = append(obsolete, u)

@@ -22,11 +22,6 @@ const LookEvery = 5 * time.Second
 // RenewalWarning is how long before a certificate's expiry the warnings begin.
 const RenewalWarning = 30 * 24 * time.Hour
 
-// ExpiryWarning is the warning period that was used up to cluster level 3.
-//
-// Deprecated: use RenewalWarning.
-const ExpiryWarning = 14 * 24 * time.Hour
-
 // Keys holds a node's certificate, private key and CAs, and reloads them when the files change. New
 // connections use the new files, and existing connections are closed if they would no longer be
 // accepted (see the function Bound). If the files are inconsistent, for example because a

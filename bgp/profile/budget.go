@@ -3,8 +3,6 @@ package profile
 import (
 	"fmt"
 	"math"
-
-	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
 // StopPercent is the percentage of a router's limits that tidegate may use. The margin matters
@@ -24,22 +22,12 @@ type Budget struct {
 	Unit                 string
 }
 
-// Spend returns the budget that the given rules use on the router. The argument maxPrefix is the
-// router's limit on the number of rules, and maxEntries is the size of its table, both as
-// configured by the operator. If either is 0, the profile's published limit is used, if there is
-// one.
+// Empty returns the budget of a router without rules. The argument maxPrefix is the router's limit
+// on the number of rules, and maxEntries is the size of its table, both as configured by the
+// operator. If either is 0, the profile's published limit is used, if there is one.
 //
 // The maximum for rules is 80 % of maxPrefix, but no more than the vendor has validated. The
 // maximum for entries is 80 % of the table size.
-func (p *Profile) Spend(rules []flowspec.Rule, maxPrefix, maxEntries int) Budget {
-	b := p.Empty(maxPrefix, maxEntries)
-	for _, r := range rules {
-		b = b.Add(p.Price(r))
-	}
-	return b
-}
-
-// Empty returns the budget of a router without rules. See Spend for the parameters.
 func (p *Profile) Empty(maxPrefix, maxEntries int) Budget {
 	b := Budget{RulesStop: usableLimit(maxPrefix), Unit: p.costModel.unit()}
 	if validated := p.Limits.MaxRules; validated > 0 && (b.RulesStop == 0 || b.RulesStop > validated) {

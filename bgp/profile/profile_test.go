@@ -243,7 +243,11 @@ func TestSpendReportsRemainingAndExceededCapacity(t *testing.T) {
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			b := mustProfile(t, tt.profile).Spend(tt.rules, tt.maxPrefix, tt.maxEntries)
+			p := mustProfile(t, tt.profile)
+			b := p.Empty(tt.maxPrefix, tt.maxEntries)
+			for _, r := range tt.rules {
+				b = b.Add(p.Price(r))
+			}
 			if diff := cmp.Diff(tt.want, b); diff != "" {
 				t.Errorf("budget (-want +got):\n%s", diff)
 			}

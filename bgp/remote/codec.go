@@ -270,12 +270,8 @@ func packPart(p wanted.Part) *speakerv1.Part {
 	return &speakerv1.Part{After: []byte(p.After), Until: []byte(p.Until), Most: uint64(p.Most), Router: p.Router, Keys: mapSlice(p.Keys, func(k flowspec.Key) []byte { return []byte(k) })}
 }
 
-// unpackPart is the inverse of packPart. A nil p selects all routes, because older controllers send
-// no Part.
+// unpackPart is the inverse of packPart.
 func unpackPart(p *speakerv1.Part) wanted.Part {
-	if p == nil {
-		return wanted.AllRoutes()
-	}
 	return wanted.Part{
 		After: flowspec.Key(p.GetAfter()), Until: flowspec.Key(p.GetUntil()), Most: int(min(p.GetMost(), math.MaxInt)), Router: p.GetRouter(),
 		Keys: mapSlice(p.GetKeys(), func(k []byte) flowspec.Key { return flowspec.Key(k) }),

@@ -8,7 +8,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/tidegate/tidegate/bgp/wanted"
 	speakerv1 "github.com/tidegate/tidegate/proto/tidegate/speaker/v1"
 )
 
@@ -22,9 +21,6 @@ const baselineFields = `
 	Component.type Component.prefix Component.offset Component.ops Op.flags Op.value
 	Action.type Action.asn Action.rate Action.continue Action.sample Action.dscp Action.target Action.address Action.copy
 	RouteTarget.form RouteTarget.asn RouteTarget.address RouteTarget.local`
-
-// frameUpstreamsField is the field whose support shows that a speaker can announce Upstream routes.
-const frameUpstreamsField = "Frame.upstreams"
 
 // fieldSet is a set of protobuf field names in the form "Message.field".
 type fieldSet map[string]bool
@@ -108,11 +104,6 @@ func (h *hashedSet) unsupportedFieldsInUse() []string {
 	h.unsupported.clearFieldsIn(packFrame(&h.set).ProtoReflect(), found)
 	for _, r := range h.set.Routes {
 		h.unsupported.clearFieldsIn(packRoute(r).ProtoReflect(), found)
-	}
-	if h.unsupported[frameUpstreamsField] && slices.ContainsFunc(h.set.Routers, func(r wanted.Router) bool { return r.Carries == wanted.Upstream }) {
-		found["routers with carries: upstream"] = true
-		delete(found, frameUpstreamsField)
-		delete(found, "Route.upstreams")
 	}
 	return slices.Sorted(maps.Keys(found))
 }

@@ -7,7 +7,6 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tidegate/tidegate/bgp/community"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	speakerv1 "github.com/tidegate/tidegate/proto/tidegate/speaker/v1"
 )
@@ -48,43 +47,6 @@ func TestOlderSpeakerGetsSetWithoutUnknownFields(t *testing.T) {
 	want.Routes = mapSlice(next.Routes, func(r *wanted.Route) *wanted.Route { return u.unpackRoute(stripFields(packRoute(r), unknown)) })
 	if diff := cmp.Diff(want, there.set, cmpOptions()...); diff != "" || !bytes.Equal(there.digest, here.digest) {
 		t.Errorf("speaker's digest = %x, want %x; set (-want +got):\n%s", there.digest, here.digest, diff)
-	}
-}
-
-// TestOlderSpeakerGetsNoUpstreamRouters checks that upstream routers are omitted, and reported as
-// unsupported, for a speaker that does not support them. It would otherwise reject the whole set,
-// and thus every mitigation.
-func TestOlderSpeakerGetsNoUpstreamRouters(t *testing.T) {
-	set := wanted.Set{
-		Revision: 1, Routers: []wanted.Router{{Name: "edge1", Carries: wanted.FlowSpec}, {Name: "edge1-upstream", Carries: wanted.Upstream}},
-		Upstreams: []wanted.Service{{Name: "transit-a", Tag: community.Community{Form: community.Standard, ASN: 64500, Local: [2]uint32{1}}, Routers: []string{"edge1-upstream"}}},
-	}
-	for _, tt := range []struct {
-		name        string
-		unknown     fieldSet
-		wantRouters int
-		wantWaiting []string
-	}{
-		{"of this version", nil, 2, nil},
-		{"older", unsupportedFields(nil), 1, []string{"routers with carries: upstream"}},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			here := newHashedSetWithout(&set, tt.unknown)
-			var a setAssembler
-			for _, p := range here.replaceRequests() {
-				a.addMessage(marshalRoundTrip(t, p, &speakerv1.ReplaceRequest{}))
-			}
-			there, err := a.finish()
-			if err != nil {
-				t.Fatal(err)
-			}
-			if got := len(there.set.Routers); got != tt.wantRouters {
-				t.Errorf("speaker's set has %d routers, want %d", got, tt.wantRouters)
-			}
-			if diff := cmp.Diff(tt.wantWaiting, here.unsupportedFieldsInUse()); diff != "" {
-				t.Errorf("unsupportedFieldsInUse() (-want +got):\n%s", diff)
-			}
-		})
 	}
 }
 

@@ -43,13 +43,7 @@ func newHashedSetWithout(w *wanted.Set, unknown fieldSet) *hashedSet {
 }
 
 func (h *hashedSet) packFrame(w *wanted.Set) *speakerv1.Frame {
-	f := packFrame(w)
-	if h.unsupported[frameUpstreamsField] {
-		// A speaker without support for upstreams would reject the whole set because of an Upstream
-		// router. Upstream routes can stay, because it refuses them individually by their kind.
-		f.Routers = slices.DeleteFunc(f.GetRouters(), func(r *speakerv1.Router) bool { return r.GetCarries() == uint32(wanted.Upstream) })
-	}
-	return stripFields(f, h.unsupported)
+	return stripFields(packFrame(w), h.unsupported)
 }
 
 func (h *hashedSet) packRoute(r *wanted.Route) *speakerv1.Route {

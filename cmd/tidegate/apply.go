@@ -227,10 +227,6 @@ func (a *app) applyCommand() *cobra.Command {
 					return err
 				}
 			}
-			docs, err = f.dropUnsupportedDefaultPolicy(ctx, a, docs)
-			if err != nil {
-				return err
-			}
 			if err := a.checkUnmergedImports(ctx, docs, true); err != nil {
 				return err
 			}
@@ -264,9 +260,6 @@ func (a *app) applyDocuments(ctx context.Context, p *output.Printer, req *pb.App
 		a.timeout = max(a.timeout, api.PartsTimeout)
 	}
 	return a.withClientAndTimeout(ctx, func(ctx context.Context, c *client.Client) error {
-		if err := a.dropImportedCapacity(ctx, c, req.GetDocuments()); err != nil {
-			return err
-		}
 		r, err := c.Apply(ctx, req)
 		if err != nil {
 			return client.LocateViolations(err, loaded)
@@ -293,10 +286,6 @@ func (a *app) planCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			docs, err = f.dropUnsupportedDefaultPolicy(ctx, a, docs)
-			if err != nil {
-				return err
-			}
 			if err := a.checkUnmergedImports(ctx, docs, false); err != nil {
 				return err
 			}
@@ -310,9 +299,6 @@ func (a *app) planCommand() *cobra.Command {
 				}
 			}
 			return a.withClientAndTimeout(ctx, func(ctx context.Context, c *client.Client) error {
-				if err := a.dropImportedCapacity(ctx, c, docs); err != nil {
-					return err
-				}
 				plan := &pb.PlanRequest{Documents: docs, Deletes: deletes, Prune: f.prune, AllowRemovals: f.allowRemovals}
 				if err := a.warnOfUnprotectedSubnets(ctx, c, saved, plan); err != nil {
 					return err

@@ -61,9 +61,6 @@ func (a *app) printDocumentsToReview(ctx context.Context, result *importer.Resul
 		return nil
 	}
 	return a.withClientAndTimeout(ctx, func(ctx context.Context, c *client.Client) error {
-		if err := a.dropImportedCapacity(ctx, c, result.Documents); err != nil {
-			return err
-		}
 		r, err := c.Plan(ctx, &pb.PlanRequest{Documents: result.Documents})
 		if err != nil {
 			return err

@@ -34,7 +34,7 @@ func (a *app) previewAndConfirm(ctx context.Context, p *output.Printer, f *start
 	}); err != nil {
 		return err
 	}
-	caution := withMatchWarning(v.GetCaution(), warning)
+	caution := v.GetCaution() // It includes the warning.
 	ambiguous := warning != "" && v.GetKind() != pb.VerdictKind_VERDICT_KIND_REFUSED
 	harmful := caution != "" && v.GetKind() == pb.VerdictKind_VERDICT_KIND_MITIGATED
 	if !ambiguous && !harmful {

@@ -7,7 +7,6 @@ import (
 
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/internal/cli/client"
-	"github.com/tidegate/tidegate/internal/incident"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -24,7 +23,7 @@ func (f *startFlags) loadPreparedRules(ctx context.Context, c *client.Client) er
 		return err
 	}
 	found := slices.DeleteFunc(list.GetAttacks(), func(a *pb.Attack) bool {
-		return !incident.MatchesAttackID(a, f.preparedID) || a.GetPrepared() == nil
+		return !slices.Contains(a.GetAttackIds(), f.preparedID) || a.GetPrepared() == nil
 	})
 	if len(found) != 1 {
 		text := fmt.Sprintf("%q does not identify exactly one attack with prepared rules: "+

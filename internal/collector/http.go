@@ -197,11 +197,7 @@ func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, 
 	if q.WithLongFlows {
 		path += "?" + longFlowsParameter
 	}
-	samples, err := postQuery[flow.Samples](ctx, s, path, q)
-	if err == nil && !samples.Marked {
-		flow.MarkUnknown(samples.Records, nil)
-	}
-	return samples, err
+	return postQuery[flow.Samples](ctx, s, path, q)
 }
 
 // Coverage implements flow.Live.

@@ -289,7 +289,6 @@ func (a *analysis) derivationInput(targets []netip.Prefix, link bool, attack *at
 		Services:       s.Services,
 		Shared:         a.network.sharedServicesFor(targets),
 		Protected:      a.network.cluster.isProtected,
-		NoLimits:       a.network.cluster.legacy,
 
 		Firewall:         a.assessment.firewall,
 		Health:           a.assessment.health,

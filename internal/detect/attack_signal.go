@@ -31,8 +31,6 @@ type attackSignal struct {
 
 	overreaching []string // copied from clusterVerdict
 
-	logged bool // true once it has been logged as unreportable
-
 	life lifecycle.State // assigned only by handleEvent after creation
 }
 

@@ -44,7 +44,7 @@ type AttackUpdate struct {
 }
 
 // legacyConfidence is the confidence with which harmful floods are reported to a cluster whose
-// level is below proposalsLevel. Policies that were written for such a cluster may require it.
+// policies were written for cluster level 4, and may require it.
 const legacyConfidence = 0.9
 
 // The kinds of signal that an attack can have. They are separate signals because a mitigation has
@@ -460,17 +460,8 @@ func (d *Detector) appendReport(reports []AttackUpdate, a *attackState, p *attac
 	default:
 		r.Result.Explanation += " The attack has paused."
 	}
-	switch {
-	case p.life.Phase == lifecycle.Restored && (d.cluster.legacy || !p.isMitigated()):
-		return reports // Older nodes ignore RenewOnly and would start a mitigation.
-	case d.cluster.legacy && r.Result.Verdict == signature.Doubtful:
-		if !p.logged {
-			d.log.Info("doubtful traffic is not reported to the cluster; to list it, run tidegate cluster finalize",
-				"customer", r.Customer, "targets", r.Targets, "explanation", r.Result.Explanation)
-		}
-		p.logged = true
-		p.handleEvent(lifecycle.Muted{})
-		return reports
+	if p.life.Phase == lifecycle.Restored && !p.isMitigated() {
+		return reports // There is no mitigation to renew.
 	}
 	return append(reports, r)
 }

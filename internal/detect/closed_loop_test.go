@@ -473,18 +473,6 @@ func TestOverloadByExemptTrafficCausesNoRuleForOtherHosts(t *testing.T) {
 	}
 }
 
-// TestClusterWithoutProposalSupportGetsSignatures checks that a cluster that does not understand
-// proposals gets signatures for a flood, with the confidence that its policies expect.
-func TestClusterWithoutProposalSupportGetsSignatures(t *testing.T) {
-	w := learnedSimulation(t, "{}")
-	w.cluster.legacy = true
-	w.cluster.legacyConfidence = true
-	idle := prefix("10.1.7.7/32")
-	if r := wantDefended(t, w.play(6, idle, espTunnels(400e3)), idle, espTunnels(400e3)); r.Result.Confidence != 0.9 {
-		t.Errorf("report = %+v, want confidence 0.9", r)
-	}
-}
-
 // TestRevisionsSurviveARestart checks that a discard that was replaced by a rate limit does not
 // return after a restart, and that the limit still fits the line.
 func TestRevisionsSurviveARestart(t *testing.T) {

@@ -16,7 +16,6 @@ import (
 
 func officeInventory() *pb.ListTargetsResponse {
 	return &pb.ListTargetsResponse{
-		Level:   proposalsLevel,
 		Targets: []*pb.DetectionTarget{{Customer: "office", Prefixes: []string{"10.1.0.0/20"}, CapacityBitsPerSecond: 8e8}},
 	}
 }

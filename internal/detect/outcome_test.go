@@ -251,7 +251,6 @@ func TestInventoryChangesKeepBaselinesAndAttacks(t *testing.T) {
 func TestLinksAndInfrastructureGetSeparateReports(t *testing.T) {
 	w := newSimulation(t, "{}")
 	w.SetInventory(&pb.ListTargetsResponse{
-		Level:          proposalsLevel,
 		Infrastructure: []string{"192.0.2.0/24"},
 		Targets:        []*pb.DetectionTarget{{Customer: "office", Prefixes: []string{"10.1.2.0/24"}, Links: []string{"10.1.2.252/30"}}},
 	})
@@ -363,10 +362,9 @@ func restartFromFile(t *testing.T, w *simulation, file string) {
 // TestRestoredAttackNeedsFreshSamples checks that, until new samples confirm it, an attack from the
 // state file can at most renew its existing mitigation.
 func TestRestoredAttackNeedsFreshSamples(t *testing.T) {
-	for name, tt := range map[string]struct{ mitigated, legacy, renews bool }{
-		"mitigated":                  {mitigated: true, renews: true},
-		"mitigated, but older nodes": {mitigated: true, legacy: true},
-		"only observed":              {},
+	for name, tt := range map[string]struct{ mitigated, renews bool }{
+		"mitigated":     {mitigated: true, renews: true},
+		"only observed": {},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := learnedSimulation(t, "{}")
@@ -377,7 +375,6 @@ func TestRestoredAttackNeedsFreshSamples(t *testing.T) {
 				t.Fatal(err)
 			}
 			restartFromFile(t, w, file)
-			w.cluster.legacy = tt.legacy
 			reports := w.play(15, host)
 			if (len(reports) > 0) != tt.renews || slices.ContainsFunc(reports, func(r AttackUpdate) bool { return !r.RenewOnly }) {
 				t.Fatalf("without samples: reports = %+v, want only renewals, and any: %t", reports, tt.renews)

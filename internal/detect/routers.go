@@ -14,14 +14,9 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// proposalsLevel is the cluster level from which all nodes understand doubtful signals, proposals
-// and renew-only signals.
-const proposalsLevel = 5
-
-// clusterLimits describes which signals the cluster understands, which rules its routers can
-// install, and which prefixes are protected.
+// clusterLimits describes which rules the cluster's routers can install, and which prefixes are
+// protected.
 type clusterLimits struct {
-	legacy      bool // true if the cluster's level is below proposalsLevel
 	routers     []routerGroup
 	unsupported map[flowspec.Family][]flowspec.ComponentType
 	protected   *bart.Lite
@@ -46,8 +41,7 @@ type routerGroup struct {
 }
 
 func newClusterLimits(inventory *pb.ListTargetsResponse, customers []Customer) clusterLimits {
-	c := clusterLimits{legacy: inventory.GetLevel() < proposalsLevel, protected: &bart.Lite{}}
-	c.legacyConfidence = c.legacy || inventory.GetLegacyConfidence()
+	c := clusterLimits{legacyConfidence: inventory.GetLegacyConfidence(), protected: &bart.Lite{}}
 	c.unsupported = map[flowspec.Family][]flowspec.ComponentType{
 		flowspec.IPv4: componentTypes(inventory.GetUnsupportedIpv4()),
 		flowspec.IPv6: componentTypes(inventory.GetUnsupportedIpv6()),

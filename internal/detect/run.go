@@ -147,19 +147,15 @@ func (d *Detector) Step(ctx context.Context, now time.Time, cluster Cluster) ([]
 	return reports, nil
 }
 
-// Save writes the baselines and the running attacks to file, in a format that Load can read in this
-// build and in earlier ones.
+// Save writes the baselines and the running attacks to file, in a format that Load can read.
 func (d *Detector) Save(file string) error {
-	s := d.snapshot()
-	s.Version = portableVersion
-	return s.save(file)
+	return d.snapshot().save(file)
 }
 
 // SaveBaselines is like Save, but omits the attacks. It is for a detector that has processed
 // traffic from a different time than the detector that will load the file.
 func (d *Detector) SaveBaselines(file string) error {
 	s := d.snapshot()
-	s.Version = portableVersion
 	s.Attacks = nil
 	s.Mitigated = nil
 	s.Leaving = map[string]float64{}

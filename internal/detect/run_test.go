@@ -40,7 +40,6 @@ func (c *fakeCluster) Targets(context.Context) (*pb.ListTargetsResponse, error) 
 	}
 	return &pb.ListTargetsResponse{
 		Targets:         []*pb.DetectionTarget{{Customer: "office", CapacityBitsPerSecond: 8e8, Prefixes: []string{"10.1.2.0/24"}}},
-		Level:           proposalsLevel,
 		UnsupportedIpv4: []uint32{uint32(flowspec.PacketLength)},
 	}, nil
 }

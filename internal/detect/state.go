@@ -26,9 +26,8 @@ const (
 	// stateVersion is the format that stores baseline samples with packSamples, so that saving them
 	// while detection runs takes little CPU time.
 	stateVersion = 2
-	// portableVersion is the format that encodes baseline samples with gob. Earlier builds read
-	// only this format, so it is written at shutdown, which may precede a rollback.
-	portableVersion = 1
+	// oldestVersion is the format that encodes baseline samples with gob. It is only read.
+	oldestVersion = 1
 )
 
 // savedState is the detector's state that survives a restart. The state file is a gob stream of a
@@ -199,11 +198,9 @@ func (s *savedState) write(w io.Writer) error {
 	var packed []byte
 	for i := 0; i < len(s.zones) && err == nil; i++ {
 		z := s.zones[i]
-		if s.Version != portableVersion {
-			packed = packSamples(packed[:0], z.Baseline.Samples)
-			z.Packed = packed
-			z.Baseline.Samples = nil
-		}
+		packed = packSamples(packed[:0], z.Baseline.Samples)
+		z.Packed = packed
+		z.Baseline.Samples = nil
 		err = enc.Encode(&z)
 	}
 	return errors.Join(err, framed.Close())
@@ -218,7 +215,7 @@ func readState(r io.Reader) (*savedState, error) {
 	if err := dec.Decode(s); err != nil {
 		return nil, err
 	}
-	if s.Version < portableVersion || s.Version > stateVersion {
+	if s.Version < oldestVersion || s.Version > stateVersion {
 		return nil, fmt.Errorf("format version %d is not supported", s.Version)
 	}
 	for {

@@ -16,7 +16,6 @@ import (
 // "office" and the given further customers.
 func aggregateInventory(more ...*pb.DetectionTarget) *pb.ListTargetsResponse {
 	return &pb.ListTargetsResponse{
-		Level:      proposalsLevel,
 		Aggregates: []string{"10.0.0.0/15", "2001:db8::/32"},
 		Protected:  []string{"10.0.200.0/24"},
 		Targets:    append([]*pb.DetectionTarget{{Customer: "office", Prefixes: []string{"10.1.0.0/20"}}}, more...),

@@ -121,7 +121,7 @@ func (a *analysis) shouldKeepLimit(attack *attackState, free float64) bool {
 // rate limit.
 func (a *analysis) verifyDiscards(attack *attackState) {
 	attack.sinceVerified = 0
-	if attack.link || a.network.cluster.legacy {
+	if attack.link {
 		return
 	}
 	if p := attack.signals[signatureSignal]; p != nil {

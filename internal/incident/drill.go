@@ -38,10 +38,9 @@ func drillKey() Key { return Key{DrillID, DrillAttackID} }
 
 // addDrill starts a drill if sig, which has the drill flag, asks for one. The report has no prepared
 // rules, so an operator cannot start a real rule from it.
-func (store *Store) addDrill(s *policy.State, sig *attack.Signal, v policy.Verdict, now time.Time) {
+func (store *Store) addDrill(sig *attack.Signal, v policy.Verdict, now time.Time) {
 	startsDrill := sig.AttackID == DrillAttackID && sig.Kind != attack.SignalEnd && v.Reason.Code == reason.Drill
-	// A node with an older version would take the replicated report for a real attack.
-	if !startsDrill || s.Level() < policy.LevelNetwork {
+	if !startsDrill {
 		return
 	}
 	v.Reason.Text = "in live mode, it " + format.WithoutOptions(format.WithoutDrillPrefix(v.Reason.Text))

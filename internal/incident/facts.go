@@ -38,6 +38,5 @@ func FactsOf(s *pb.Signal) Facts {
 	if capacity := s.GetMeasuredCapacityBitsPerSecond(); capacity > 0 && !math.IsInf(capacity, 1) {
 		f.MeasuredCapacity = capacity
 	}
-	f.addLegacyFacts(s)
 	return f
 }

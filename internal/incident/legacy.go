@@ -2,62 +2,14 @@ package incident
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// Older collectors and leaders do not send Facts, but encode some of them in attack IDs and in
-// message texts. This file recovers them from the IDs, and legacy_text.go from the texts.
-
-// collectorAttackIDPattern matches the ID that a collector assigns to an attack. The ID consists of
-// an address, the start time in Unix seconds, four random hex digits, and an optional suffix for
-// one part of the attack.
-var collectorAttackIDPattern = regexp.MustCompile(`^flows-([0-9a-f]*[.:][0-9a-f.:]+)-([0-9]{1,18})-[0-9a-f]{4}(-[a-z]+)?$`)
-
-// addLegacyFacts infers the facts that an older collector does not send. Such a collector never
-// sent exercises, so its drill flag means observe mode.
-func (f *Facts) addLegacyFacts(s *pb.Signal) {
-	if !f.AllVectors && collectorAttackIDPattern.MatchString(s.GetAttackId()) {
-		f.AllVectors = true
-		f.ObserveMode = s.GetDrill()
-	}
-}
-
-// AddLegacyFacts infers the fields that are missing from a report sent by an older leader.
-func (a *SignalRecord) AddLegacyFacts() {
-	a.AllVectors = collectorAttackIDPattern.MatchString(a.ID)
-	a.ObserveMode = a.Verdict.Reason.Code == ObserveModeCode
-	a.Doubtful = a.Verdict.Reason.Code == reason.Doubtful
-	_, a.Refined = CutRefinedPrefix(a.Explanation)
-	a.Measured = a.Last
-	a.Verdict.Omitted = a.parseOmittedSignatures()
-}
-
-// MatchesAttackID reports whether the attack is known under the given attack ID. Each collector assigns its
-// own ID to an attack, and an older node lists only one of them. In that case, a collector ID with
-// the same address and nearly the same start time matches too.
-func MatchesAttackID(a *pb.Attack, id string) bool {
-	// maxStartSkew is the largest difference, in seconds, between two collectors' first reports of
-	// one attack. A separate attack on the same address begins at least 90 seconds later.
-	const maxStartSkew = 30
-	if len(a.GetAttackIds()) > 0 {
-		return slices.Contains(a.GetAttackIds(), id)
-	}
-	x := collectorAttackIDPattern.FindStringSubmatch(a.GetAttackId())
-	y := collectorAttackIDPattern.FindStringSubmatch(id)
-	if x == nil || y == nil {
-		return a.GetAttackId() == id
-	}
-	// The pattern matches only numbers that fit an int64.
-	first, _ := strconv.ParseInt(x[2], 10, 64)
-	second, _ := strconv.ParseInt(y[2], 10, 64)
-	return x[1] == y[1] && x[3] == y[3] && max(first-second, second-first) <= maxStartSkew
-}
+// This file completes the attacks and incidents of earlier versions.
 
 // FromLegacySummaries groups the attack summaries of an older node into incidents. The incidents get the
 // same IDs that a newer leader would have assigned.

@@ -74,14 +74,6 @@ func CutRefinedPrefix(explanation string) (rest string, refined bool) {
 	return strings.CutPrefix(explanation, RefinedPrefix)
 }
 
-// parseOmittedSignatures extracts the warnings about omitted signatures from the text of an older
-// leader's verdict. It ignores the detector's explanation, which the verdict quotes.
-func (a *SignalRecord) parseOmittedSignatures() string {
-	own := a.Verdict
-	own.Reason.Text = strings.ReplaceAll(own.Reason.Text, "["+a.Explanation+"]", "")
-	return own.OmittedSignatures()
-}
-
 // indexOfMention returns the index of the first event whose text mentions the given name as its
 // vector or its target, or -1.
 func indexOfMention(events []*pb.IncidentEvent, name string) int {

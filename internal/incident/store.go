@@ -180,7 +180,7 @@ func New(cfg Config) *Store {
 // Signals from a detector in observe mode are recorded, although they have the drill flag too.
 func (store *Store) Add(s *policy.State, sig *attack.Signal, v policy.Verdict, now time.Time, facts Facts) {
 	if sig.Drill && !facts.ObserveMode {
-		store.addDrill(s, sig, v, now)
+		store.addDrill(sig, v, now)
 		return
 	}
 	if v.Reason.Code == reason.Malformed {

@@ -33,6 +33,7 @@ import (
 	"github.com/tidegate/tidegate/controller/audit"
 	"github.com/tidegate/tidegate/internal/collector"
 	"github.com/tidegate/tidegate/internal/config/strict"
+	"github.com/tidegate/tidegate/internal/detect/rollout"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/monitor/bystander"
 	"github.com/tidegate/tidegate/internal/monitor/certwatch"
@@ -40,7 +41,6 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/scrubber"
 	"github.com/tidegate/tidegate/internal/monitor/upstream"
 	"github.com/tidegate/tidegate/internal/notify"
-	"github.com/tidegate/tidegate/internal/rollout"
 	"github.com/tidegate/tidegate/policy"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )

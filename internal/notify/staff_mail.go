@@ -287,8 +287,7 @@ func (m *staffMailer) sendThreadMail(ctx context.Context, n *threadChanges, inci
 // recordMailed writes a batch of the emailed alerts to the raft log. Sending never waits for this,
 // because a repeated alert is better than none.
 func (m *staffMailer) recordMailed(ctx context.Context) {
-	if len(m.unrecorded) == 0 || m.deps.Cluster.State().Level() < policy.LevelIncident {
-		m.unrecorded = nil
+	if len(m.unrecorded) == 0 {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)

@@ -143,12 +143,6 @@ func TestStaffMailSubjectCountsLaterVictims(t *testing.T) {
 	})
 }
 
-// unfinalizedCluster simulates a cluster whose level is too low to record mailed alerts in the raft
-// log.
-type unfinalizedCluster struct{ Cluster }
-
-func (unfinalizedCluster) State() *policy.State { return policy.NewState() }
-
 // TestStaffMailFiltersBatchesAndRetriesAlerts checks the subjects of the emails that the staff
 // receive with a severity filter, a failing mail server, a short incident, a flapping alert, a
 // leader change and no leader.
@@ -205,15 +199,6 @@ func TestStaffMailFiltersBatchesAndRetriesAlerts(t *testing.T) {
 			s.expectMails(15 * time.Second)
 			s.write(&decide.FreezeRequest{})
 			s.expectMails(2 * time.Minute)
-		}},
-		{"before an upgrade is finalized, a new leader mails again", "", func(s *staffMailFixture) {
-			for _, n := range s.nodes {
-				n.mailers[0].deps.Cluster = unfinalizedCluster{n.deps.Cluster}
-			}
-			s.write(&decide.FreezeRequest{})
-			s.expectMails(time.Minute, "[tidegate info]")
-			s.Lead("n2")
-			s.expectMails(time.Minute, "[tidegate info]")
 		}},
 		{"each node reports that there is no leader", "", func(s *staffMailFixture) {
 			s.expectMails(time.Second)

@@ -150,8 +150,8 @@ func (api API) fetchLinkAttacks(ctx context.Context, q Query) ([]LinkAttack, err
 	since := q.Since.UTC().Format(time.DateOnly)
 	for req := (&pb.ListLinksRequest{Customer: q.Customer}); ; {
 		r, err := api.Links.ListLinks(ctx, req)
-		if c := status.Code(err); c == codes.Unimplemented || c == codes.NotFound {
-			// The node runs an older version, or the customer was deleted.
+		if status.Code(err) == codes.NotFound {
+			// The customer was deleted.
 			return nil, nil
 		} else if err != nil {
 			return nil, err
@@ -203,10 +203,10 @@ const maxDetailedForCustomer, customerPause = 50, 150 * time.Millisecond
 const maxWithComposition = 20
 
 // addAttack adds the summary of the mitigation's latest attack to s. A manual mitigation may have
-// none, and a node with an older version provides none.
+// none.
 func (api API) addAttack(ctx context.Context, s *Source) error {
 	r, err := api.Traffic.GetAttack(ctx, &pb.GetAttackRequest{Mitigation: s.Mitigation.GetId()})
-	if code := status.Code(err); code == codes.NotFound || code == codes.Unimplemented {
+	if status.Code(err) == codes.NotFound {
 		return nil
 	}
 	s.Attack = r.GetSummary()
@@ -214,8 +214,7 @@ func (api API) addAttack(ctx context.Context, s *Source) error {
 }
 
 // addTrafficAndCounters adds the traffic history and the router counters to s. Counters exist only
-// while the routers have the rules. A node with an older version has only the last hour of the
-// history.
+// while the routers have the rules.
 func (api API) addTrafficAndCounters(ctx context.Context, s *Source) error {
 	m := s.Mitigation
 	if p := m.GetPhase(); p == "active" || p == "ending" {
@@ -227,9 +226,6 @@ func (api API) addTrafficAndCounters(ctx context.Context, s *Source) error {
 	}
 	var err error
 	s.Traffic, err = api.Traffic.GetTraffic(ctx, &pb.GetTrafficRequest{Mitigation: m.GetId(), History: true, Last: durationpb.New(time.Hour)})
-	if status.Code(err) == codes.Unimplemented { // The node runs an older version.
-		return nil
-	}
 	return err
 }
 
@@ -250,24 +246,19 @@ func (api API) fetchMitigations(ctx context.Context, q Query) ([]*pb.Mitigation,
 	if len(q.IDs) > 0 || q.OverviewOnly {
 		return out, nil
 	}
-	listed := 0
 	for req := (&pb.ListRequest{Customer: q.Customer, IncludeOver: true, Page: 1, PageSize: listPageSize}); ; req.Page++ {
 		r, err := api.Mitigations.List(ctx, req)
 		if err != nil {
 			return nil, err
 		}
-		listed += len(r.GetMitigations())
 		for _, m := range r.GetMitigations() {
 			endedEarlier := m.GetPhase() == "over" && m.GetEndedAt().AsTime().Before(q.Since)
 			if !endedEarlier && !q.hasEndedAt(m.GetCreated().AsTime()) {
 				out = append(out, m)
 			}
 		}
-		// A node with an older version paginates by page number, and returns no token.
-		older := req.GetPageToken() == "" && r.GetNextPageToken() == ""
-		morePages := older && listed < int(r.GetTotal()) && len(r.GetMitigations()) > 0
 		req.PageToken = r.GetNextPageToken()
-		if req.GetPageToken() == "" && !morePages {
+		if req.GetPageToken() == "" {
 			slices.Reverse(out)
 			return out, nil
 		}

@@ -23,9 +23,8 @@ type fakeNode struct {
 	pb.ClusterServiceClient
 	pb.AuditServiceClient
 	pb.TrafficServiceClient
-	mitigations  int
-	noPageTokens bool // simulates an older node, which supports only page numbers
-	calls        int
+	mitigations int
+	calls       int
 }
 
 func (n *fakeNode) countCall() error {
@@ -41,14 +40,12 @@ func (n *fakeNode) Status(context.Context, *pb.StatusRequest, ...grpc.CallOption
 
 // pageRange returns the range of item numbers on a page, and the token of the next page. The
 // numbers count down from the first result to the second, which is exclusive.
-func (n *fakeNode) pageRange(size, page uint32, token string) (from, to int, next string) {
+func (n *fakeNode) pageRange(size uint32, token string) (from, to int, next string) {
 	from = n.mitigations
-	if n.noPageTokens {
-		from -= int(size * (page - 1))
-	} else if token != "" {
+	if token != "" {
 		_, _ = fmt.Sscanf(token, "M%d", &from) // The token was formatted below, so it parses.
 	}
-	if to = max(0, from-int(size)); to > 0 && !n.noPageTokens {
+	if to = max(0, from-int(size)); to > 0 {
 		next = fmt.Sprintf("M%d", to)
 	}
 	return from, to, next
@@ -56,7 +53,7 @@ func (n *fakeNode) pageRange(size, page uint32, token string) (from, to int, nex
 
 func (n *fakeNode) List(_ context.Context, req *pb.ListRequest, _ ...grpc.CallOption) (*pb.ListResponse, error) {
 	out := &pb.ListResponse{Total: uint32(n.mitigations)}
-	from, to, next := n.pageRange(1000, req.GetPage(), req.GetPageToken())
+	from, to, next := n.pageRange(1000, req.GetPageToken())
 	for i := from; i > to; i-- {
 		out.Mitigations = append(out.Mitigations, &pb.Mitigation{Id: fmt.Sprintf("M%d", i), Customer: fmt.Sprintf("c%d", i), Phase: "active", Created: timestamppb.Now()})
 	}
@@ -86,10 +83,7 @@ func (n *fakeNode) GetDocument(_ context.Context, req *pb.GetDocumentRequest, _ 
 
 func (n *fakeNode) ListDocuments(_ context.Context, req *pb.ListDocumentsRequest, _ ...grpc.CallOption) (*pb.ListDocumentsResponse, error) {
 	out := &pb.ListDocumentsResponse{}
-	from, to, next := n.pageRange(req.GetPageSize(), 1, req.GetPageToken())
-	if n.noPageTokens {
-		to = 0
-	}
+	from, to, next := n.pageRange(req.GetPageSize(), req.GetPageToken())
 	for i := from; i > to; i-- {
 		out.Documents = append(out.Documents, n.customer(fmt.Sprintf("c%d", i)))
 	}
@@ -120,17 +114,15 @@ func TestCollectListsAllMitigationsWithinCallLimit(t *testing.T) {
 	for _, row := range []struct {
 		name        string
 		mitigations int
-		old         bool
 		brief       int // expected number of mitigations that are described only briefly
 	}{
-		{"a few", 3, false, 0},
-		{"exactly maxDetailed", maxDetailed, false, 0},
-		{"a mass attack", 20_000, false, 20_000 - maxDetailed},
-		{"an older node", 2500, true, 2500 - maxDetailed},
+		{"a few", 3, 0},
+		{"exactly maxDetailed", maxDetailed, 0},
+		{"a mass attack", 20_000, 20_000 - maxDetailed},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
-			n := &fakeNode{mitigations: row.mitigations, noPageTokens: row.old}
+			n := &fakeNode{mitigations: row.mitigations}
 			r, err := Collect(t.Context(), API{Mitigations: n, Inventory: n, Cluster: n, Audit: fakeAudit{fakeNode: n}, Traffic: n}, Query{Since: time.Now().Add(-time.Hour)}, time.Now())
 			if err != nil {
 				t.Fatal(err)

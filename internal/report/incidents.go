@@ -9,8 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/internal/incident"
@@ -195,11 +193,6 @@ func (api API) addOverview(ctx context.Context, r *Report, q Query, c Customer) 
 	var missing []string
 	for {
 		page, err := api.Incidents.ListIncidents(ctx, req)
-		if status.Code(err) == codes.Unimplemented && !q.OverviewOnly {
-			// A node with an older version has no incident history, but can still provide the
-			// details.
-			return nil
-		}
 		if err != nil {
 			return err
 		}

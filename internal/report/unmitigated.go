@@ -49,8 +49,8 @@ func (api API) addUnmitigated(ctx context.Context, r *Report, q Query, c Custome
 		req.Until = timestamppb.New(q.Until)
 	}
 	list, err := api.Traffic.ListAttacks(ctx, req)
-	if code := status.Code(err); code == codes.Unimplemented || code == codes.NotFound {
-		// The node runs an older version, or the customer was deleted.
+	if status.Code(err) == codes.NotFound {
+		// The customer was deleted.
 		return nil
 	}
 	if err != nil {

@@ -128,9 +128,7 @@ func (j *validatedApply) decide(s *policy.State, r *ApplyRequest, e policy.Entry
 		return Decision{Plan: &a.plan, Verdict: policy.Verdict{Kind: policy.Refused, Reason: refusal}}
 	}
 	a.findUnenforced(s, after)
-	if s.Level() >= policy.LevelRelease {
-		d.Changes = append(d.Changes, auditDifferences(&a.plan))
-	}
+	d.Changes = append(d.Changes, auditDifferences(&a.plan))
 	d.Verdict = policy.Verdict{Kind: policy.Mitigated, Reason: reason.Applied.Textf("%s", a.verdictSummary())}
 	if replaced := a.forecastReplacements(after, e); len(replaced) > 0 {
 		a.plan.Cautions = slices.Concat(a.plan.Cautions, replaced)

@@ -56,12 +56,6 @@ type recomputedMitigation struct {
 	weakenings []string
 	// widenings describes the changes that extend the mitigation to more edge routers.
 	widenings []string
-	// yielded holds the destinations left to a stronger mitigation that covers the same packets.
-	yielded []netip.Prefix
-
-	// precedenceNotes maps each stronger mitigation whose rules sort after this one's to the entry
-	// in weakenings that says so.
-	precedenceNotes map[policy.MitigationID]string
 
 	// keptChanged is true if the rules of an earlier escalation step that stays in force have
 	// changed.
@@ -95,9 +89,6 @@ func (a *applyOperation) recomputeMitigations(after *policy.State, e policy.Entr
 	if r.budget.overflowed {
 		tooDeep := sort.Search(unlimitedDepth, func(depth int) bool { return a.recomputeWithDepthLimit(after, depth, e).budget.overflowed })
 		r = a.recomputeWithDepthLimit(after, max(tooDeep-1, 0), e)
-	}
-	if !after.Composes() {
-		r.preserveRuleOrder()
 	}
 	return r
 }
@@ -278,7 +269,7 @@ func (r *recomputation) lostProtectionText(o *recomputedMitigation) string {
 	had := space.Intersect(excludeProtectedSpace(r.after, o.original.Customer, o.original.Targets).Pieces, space.Fewest(o.original.Cut.Pieces))
 	gone := had
 	if o.endCause == "" {
-		gone = space.Subtract(had, slices.Concat(o.updated.Cut.Pieces, o.yielded))
+		gone = space.Subtract(had, o.updated.Cut.Pieces)
 	}
 	if len(gone) == 0 {
 		return ""

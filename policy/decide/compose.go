@@ -89,7 +89,6 @@ func mayUseOperatorShare(r Request, e policy.Entry) bool {
 // decisions it returns nil.
 func affectedDestinations(s *policy.State, changes []policy.Change) []netip.Prefix {
 	var region []netip.Prefix
-	composes := s.Composes()
 	all, overlapping := false, false
 	puts := 0
 	touch := func(m *policy.Mitigation) {
@@ -111,13 +110,10 @@ func affectedDestinations(s *policy.State, changes []policy.Change) []netip.Pref
 			old, _ := s.Mitigation(c.ID)
 			touch(old)
 		case *policy.PutLevel:
-			composes, all = c.Level >= policy.LevelDefence, true
+			all = true
 		default:
 			all = all || policy.AffectsRouters(c)
 		}
-	}
-	if !composes {
-		return nil
 	}
 	if all {
 		for m := range s.Active() {

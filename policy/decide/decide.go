@@ -255,7 +255,7 @@ func decideAdmin(s *policy.State, r Request, e policy.Entry) Decision {
 	case *QuarantineRequest:
 		return decideQuarantine(s, r, e)
 	case *NoteRequest:
-		return decideNote(s, r)
+		return decideNote(r)
 	case *ReleaseRequest:
 		return decideReleaseDetector(s, r)
 	case *CreateTokenRequest:

@@ -301,7 +301,7 @@ func (p *draft) newMitigation(s *policy.State, e policy.Entry) (*policy.Mitigati
 		m.StepSince = e.At
 	}
 	if p.signal != nil {
-		recordRevision(s, m, p.signal.Revision, e)
+		recordRevision(m, p.signal.Revision, e)
 	}
 	return m, reason.Reason{}
 }

@@ -17,8 +17,7 @@ import (
 // This file holds the admission checks for new rules, whether they result from a signal, a manual
 // request, an approval, an escalation step, an extension or the end of a canary trial. The new
 // rules must not act on currently protected space, and must fit the budgets. withOverlapsResolved
-// resolves overlaps afterwards. Below policy.LevelDefence, a rule that would shadow a stronger one
-// is refused here instead, and preserveRuleOrder corrects the order after a change of documents.
+// resolves overlaps afterwards.
 
 // reevaluateMitigation evaluates m with the given action as if it were started now, without
 // widening its destinations. The argument old is the mitigation that the result replaces: either m
@@ -68,11 +67,7 @@ type relatedMitigations struct {
 	replacedCount int
 	// covering is a mitigation that already does what the draft requires, or nil.
 	covering *policy.Mitigation
-	// shadowed is a stronger mitigation whose rules the draft would shadow, or nil.
-	shadowed    *policy.Mitigation
-	shadowedAt  netip.Prefix
-	shadowOrder ruleOrder // order of the draft's rules relative to those of the shadowed mitigation
-	notes       []string
+	notes    []string
 	// weaker holds the mitigations that the draft supersedes.
 	weaker []*policy.Mitigation
 }
@@ -110,15 +105,11 @@ func findRelatedMitigations(s *policy.State, p *draft, current *policy.Mitigatio
 		}
 		// A blackhole is a unicast route, so FlowSpec rule order does not apply to it.
 		if p.action.RouteKind() == wanted.FlowSpec && m.Action.RouteKind() == wanted.FlowSpec {
-			if s.Composes() {
-				f.recordComposedOverlap(p, m)
-			} else {
-				f.recordShadowing(p, m)
-			}
+			f.recordComposedOverlap(p, m)
 		}
 	}
 	f.notes = append(f.notes, p.combinedRateNotes(s, f.ending)...)
-	if s.Composes() && len(f.weaker) > 0 {
+	if len(f.weaker) > 0 {
 		// Weaker mitigations keep running, so that they apply again when the draft ends. They are
 		// ended only if the draft needs their quota.
 		beside := f
@@ -158,87 +149,10 @@ func (p *draft) ignoresMitigation(m *policy.Mitigation) bool {
 	return p.origin == policy.FromPolicy && m.Canary.Router != "" || m.Suspended()
 }
 
-// recordShadowing records whether the draft would shadow the stronger rules of m, supersedes m, or
-// is shadowed by m. A rule shadows nothing if its action lets the router continue with later rules.
-// recordShadowing is used only below policy.LevelDefence, where overlaps are not resolved by
-// withOverlapsResolved.
-func (f *relatedMitigations) recordShadowing(p *draft, m *policy.Mitigation) {
-	draftScope, otherScope := p.scopedAction(), scopedActionOf(m)
-	if f.shadowed == nil {
-		if at, order := findShadowing(draftScope, otherScope); order == sameKey || order == sortsBefore && !p.action.Continue {
-			f.shadowed = m
-			f.shadowedAt, f.shadowOrder = at, order
-			return
-		}
-	}
-	at, order := findShadowing(otherScope, draftScope)
-	if order == sortsBefore && isSupersededBy(m, draftScope) {
-		f.weaker = append(f.weaker, m)
-		return
-	}
-	if text := p.overlapNote(m, at, order); text != "" && len(f.notes) < reason.MaxListed {
-		f.notes = append(f.notes, text)
-	}
-}
-
-// overlapNote describes the effect of the weaker mitigation m on the draft where they overlap. It
-// returns "" if there is none.
-func (p *draft) overlapNote(m *policy.Mitigation, at netip.Prefix, order ruleOrder) string {
-	draftWords, otherWords := p.action.Words(), m.Action.Words()
-	all := draftWords.To + " all"
-	if p.action.Holds() == attack.HoldSome {
-		all = draftWords.To + " of all to that of this"
-	}
-	switch {
-	case order == sortsBefore && !m.Action.Continue:
-		return fmt.Sprintf("M%d %s a part of this at %s and comes before it there%s: withdraw it to %s", m.ID, otherWords.ItTo, space.Text(at), rateComparisonText(p, m, at), all)
-	case order == sameKey && m.Precedence() > p.precedence():
-		return fmt.Sprintf("M%d %s by the same rule at %s, and an operator's mitigation goes first: "+
-			"while both are active routers %s there; withdraw M%d to %s", m.ID, otherWords.It, space.Text(at), otherWords.To, m.ID, all)
-	case order == sameKey:
-		return fmt.Sprintf("M%d %s by the same rule at %s: while both are active routers %s there, "+
-			"and M%d has no effect there until this ends", m.ID, otherWords.It, space.Text(at), draftWords.To, m.ID)
-	}
-	return ""
-}
-
-// shadowRefusalText explains how the draft would shadow f.shadowed, and suggests alternatives.
-func (f *relatedMitigations) shadowRefusalText(p *draft) string {
-	if p.origin != policy.FromOperator || policy.IsCustomerSource(p.source) {
-		return f.shadowExplanation(p)
-	}
-	return fmt.Sprintf("%s; or change it without a gap: tidegate mitigation change M%d", f.shadowExplanation(p), f.shadowed.ID)
-}
-
-func (f *relatedMitigations) shadowExplanation(p *draft) string {
-	m := f.shadowed
-	draftWords, otherWords := p.action.Words(), f.shadowed.Action.Words()
-	rates, instead := rateComparisonText(p, m, f.shadowedAt), otherWords.To+" as well"
-	if rates != "" {
-		instead = "ask for no more than that"
-	}
-	switch {
-	case f.shadowOrder == sameKey && p.precedence() > m.Precedence():
-		return fmt.Sprintf("M%d %s by the same rule on %s; an operator's %s would replace it and weaken M%d%s: "+
-			"withdraw M%d, or %s", m.ID, otherWords.It, space.Text(f.shadowedAt), draftWords.Noun, m.ID, rates, m.ID, instead)
-	case f.shadowOrder == sameKey && (p.action.Holds() < m.Action.Holds() || p.action.Kind == m.Action.Kind):
-		return fmt.Sprintf("M%d %s by the same rule on %s; a %s there would have no effect while M%d is active%s: withdraw M%d first",
-			m.ID, otherWords.It, space.Text(f.shadowedAt), draftWords.Noun, m.ID, rates, m.ID)
-	case f.shadowOrder == sameKey: // One limit is a byte rate and the other a packet rate.
-		return fmt.Sprintf("M%d %s by the same rule on %s, and a router has one of the two only%s: withdraw M%d first",
-			m.ID, otherWords.It, space.Text(f.shadowedAt), rates, m.ID)
-	}
-	return fmt.Sprintf("M%d %s on %s; a %s there would match first and weaken M%d%s: "+
-		"withdraw M%d, or %s", m.ID, otherWords.It, space.Text(f.shadowedAt), draftWords.Noun, m.ID, rates, m.ID, instead)
-}
-
-// checkAdmission returns a refusal if the draft would shadow a stronger mitigation, exceed a budget
-// or a router's capacity, or redirect to a forbidden address. It also refuses a policy's draft
-// whose source prefix overlaps protected space.
+// checkAdmission returns a refusal if the draft would exceed a budget or a router's capacity, or
+// redirect to a forbidden address. It also refuses a policy's draft whose source prefix overlaps
+// protected space.
 func (f *relatedMitigations) checkAdmission(s *policy.State, p *draft) reason.Reason {
-	if f.shadowed != nil {
-		return reason.Reason{Code: reason.ShieldsStronger, Text: f.shadowRefusalText(p)}
-	}
 	if !p.narrowsWithoutMoreRules() {
 		if r := checkPolicyLimit(s, p.policyName, f.endingCountOf(p.policyName)); r.Code != "" {
 			return r
@@ -417,24 +331,6 @@ func sourceNewlyProtected(before, after *policy.State, v flowspec.Match) bool {
 	return slices.ContainsFunc(after.ProtectedOverlapping(src.Prefix), func(e space.Exemption) bool { return !slices.Contains(known, e) })
 }
 
-// precedesAt reports whether the receiver's action may be weaker than that of o, and routers
-// nevertheless apply its rules first to packets sent to the prefix p.
-func (a scopedAction) precedesAt(o scopedAction, p netip.Prefix) bool {
-	stronger := a.action.Holds() > o.action.Holds()
-	equallyStrong := a.action.Holds() == o.action.Holds() && a.action.Holds() != attack.HoldSome
-	mayBeWeaker := !stronger && !equallyStrong
-	if a.action.Continue || !mayBeWeaker || !groupsOverlap(a.groups, o.groups) {
-		return false
-	}
-	at, found := space.Holding(a.pieces, p)
-	over, around := space.Holding(o.pieces, p)
-	if !found || !around || !space.Inside(at, over) {
-		return false
-	}
-	how := compareRuleOrderAt(a, o, at, over)
-	return how == sortsBefore || how == sameKey && a.precedence > o.precedence
-}
-
 // scopedAction is the action of a mitigation or a draft, together with the packets and routers that
 // it applies to.
 type scopedAction struct {
@@ -444,6 +340,4 @@ type scopedAction struct {
 	// rateAt returns the rate that each rule for a destination lets through.
 	rateAt func(piece netip.Prefix) float64
 	groups []string
-	// precedence decides between rules with the same NLRI. The higher value wins.
-	precedence policy.Origin
 }

@@ -26,7 +26,7 @@ func findRelatedByScan(s *policy.State, p *draft, current *policy.Mitigation, le
 		if p.origin == policy.FromPolicy && f.covering == nil && p.isSatisfiedBy(m) {
 			f.covering = m
 		}
-		f.recordShadowing(p, m)
+		f.recordComposedOverlap(p, m)
 	}
 	f.notes = append(f.notes, p.combinedRateNotes(s, f.ending)...)
 	return f
@@ -57,10 +57,9 @@ func TestPropertyFindRelatedMatchesFullScan(t *testing.T) {
 			}
 			leaving := current != nil && r.IntN(2) == 0
 			got, want := findRelatedMitigations(s, p, current, leaving), findRelatedByScan(s, p, current, leaving)
-			expectEqual(t, fmt.Sprint("remainingActive, leaving, shadowedAt and notes for ", p), fmt.Sprint(got.remainingActive, got.leaving, got.shadowedAt, got.notes),
-				fmt.Sprint(want.remainingActive, want.leaving, want.shadowedAt, want.notes))
+			expectEqual(t, fmt.Sprint("remainingActive, leaving and notes for ", p), fmt.Sprint(got.remainingActive, got.leaving, got.notes),
+				fmt.Sprint(want.remainingActive, want.leaving, want.notes))
 			expectEqual(t, "covering mitigation", got.covering, want.covering)
-			expectEqual(t, "shadowed mitigation", got.shadowed, want.shadowed)
 			// The search for an identical mitigation must also agree with a full scan.
 			var order, twinOrder *policy.Mitigation
 			for m := range s.ActiveNear(p.customer.ID, p.cut.Pieces[:1], true) {
@@ -75,7 +74,7 @@ func TestPropertyFindRelatedMatchesFullScan(t *testing.T) {
 			}
 			expectEqual(t, "identical manual mitigation", order, twinOrder)
 			for name, found := range map[string]bool{
-				"cover": got.covering != nil, "shield": got.shadowed != nil, "notes": len(got.notes) > 0, "order": order != nil, "leaving": got.leaving > 0,
+				"cover": got.covering != nil, "notes": len(got.notes) > 0, "order": order != nil, "leaving": got.leaving > 0,
 			} {
 				if found {
 					seen[name]++
@@ -84,7 +83,7 @@ func TestPropertyFindRelatedMatchesFullScan(t *testing.T) {
 		}
 	}
 	t.Logf("found: %v", seen)
-	for _, name := range []string{"cover", "shield", "notes", "order", "leaving"} {
+	for _, name := range []string{"cover", "notes", "order", "leaving"} {
 		if seen[name] < 50 {
 			t.Errorf("case %q occurred %d times, want at least 50 for adequate coverage", name, seen[name])
 		}

@@ -149,18 +149,6 @@ func (s rateSplit) divisor(p netip.Prefix, rules int) float64 {
 	return s.totalWeight / s.weight(p) * float64(rules)
 }
 
-// rateComparisonText returns a parenthesised comparison of the per-rule rates of the draft and m at
-// a destination. It returns "" unless both are rate limits.
-func rateComparisonText(p *draft, m *policy.Mitigation, at netip.Prefix) string {
-	draftScope, otherScope := p.scopedAction(), scopedActionOf(m)
-	if draftScope.action.Holds() != attack.HoldSome || otherScope.action.Holds() != attack.HoldSome {
-		return ""
-	}
-	here, _ := space.Holding(draftScope.pieces, at)
-	there, _ := space.Holding(otherScope.pieces, at)
-	return fmt.Sprintf(" (there each rule of this lets pass %s, and each of M%d's %s)", draftScope.action.RateText(draftScope.rateAt(here)), m.ID, otherScope.action.RateText(otherScope.rateAt(there)))
-}
-
 // combinedRateNotes returns notes on the total rate that can pass where the draft's rate limit
 // overlaps other rate limits, since routers police each one separately. It ignores the mitigation
 // in the argument ending, and those that the draft replaces.
@@ -177,7 +165,7 @@ func (p *draft) combinedRateNotes(s *policy.State, ending *policy.Mitigation) []
 		}
 		otherScope := scopedActionOf(m)
 		weakerWithin := func(a, b scopedAction) bool { return a.isWeakerThan(b) && a.isCoveredBy(b) }
-		if s.Composes() && (weakerWithin(draftScope, otherScope) || weakerWithin(otherScope, draftScope)) {
+		if weakerWithin(draftScope, otherScope) || weakerWithin(otherScope, draftScope) {
 			continue // Only the stricter limit is advertised.
 		}
 		if _, how := compareRuleOrder(draftScope, scopedActionOf(m), anyRate); how == sortsBefore {

@@ -136,13 +136,13 @@ func (p *draft) scopedAction() scopedAction {
 	}
 	return scopedAction{p.action, p.cut.Pieces, at, func(piece netip.Prefix) float64 {
 		return float64(attack.ShareOf(p.action.Limit(), newRateSplit(p.ruleParts(), p.action, p.limitShares).divisor(piece, len(at(piece)))))
-	}, p.groups, p.precedence()}
+	}, p.groups}
 }
 
 func scopedActionOf(m *policy.Mitigation) scopedAction {
 	matches := func(piece netip.Prefix) []flowspec.Match { return matchesAt(m, piece) }
 	rate := func(piece netip.Prefix) float64 { return rateAt(m, piece) }
-	return scopedAction{m.Action, m.Cut.Pieces, matches, rate, m.Groups, m.Precedence()}
+	return scopedAction{m.Action, m.Cut.Pieces, matches, rate, m.Groups}
 }
 
 // partsOf returns one part for each destination of m, with the matches that apply there.

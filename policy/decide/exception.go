@@ -50,10 +50,7 @@ func (d Decision) withException(s *policy.State, m *policy.Mitigation, r *Withdr
 			"withdraw it without --legitimate",
 			m.ID, space.List(m.Targets))
 	}
-	x := policy.Exception{Withdrawal: newWithdrawalRecord(m), Customer: m.Customer, Until: e.At.Add(lifetime), By: e.By, Reason: e.Reason}
-	if s.Level() >= policy.LevelIncident {
-		x.Bounds = r.Bounds
-	}
+	x := policy.Exception{Withdrawal: newWithdrawalRecord(m), Customer: m.Customer, Until: e.At.Add(lifetime), By: e.By, Reason: e.Reason, Bounds: r.Bounds}
 	d.Verdict.Reason.Text += "; its traffic counts as legitimate until " + x.Until.UTC().Format(time.RFC3339)
 	return d.withStoredException(s, x, e)
 }

@@ -29,8 +29,8 @@ func decideFinalize(s *policy.State, r *FinalizeRequest) Decision {
 	if _, begun := s.AuditHead(); !begun {
 		d.Changes = append(d.Changes, &policy.BeginAudit{})
 	}
-	d.Changes = append(d.Changes, markLegacyConfidence(s, r.Level)...)
-	if marks, ids := markUncomposed(s, r.Level); len(ids) > 0 {
+	d.Changes = append(d.Changes, markLegacyConfidence(s)...)
+	if marks, ids := markUncomposed(s); len(ids) > 0 {
 		d.Changes = append(d.Changes, marks...)
 		d.Verdict.Reason.Text += fmt.Sprintf("; %s overlap, and keep their current rules", policy.MitigationList(ids))
 	}

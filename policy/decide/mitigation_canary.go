@@ -193,7 +193,7 @@ func decideCanary(s *policy.State, r *CanaryRequest, e policy.Entry) Decision {
 	cp.AddEvent(policy.Event{At: e.At, What: policy.EventAccepted, By: e.By, Code: reason.CanaryAccepted, Text: text})
 	d := mitigationUpdateDecision(reason.CanaryAccepted, &cp, fmt.Sprintf("M%d: %s", m.ID, text))
 	d.endReplacedMitigation(s, &cp, e)
-	return d.withSupersededEnded(s, &cp, mitigationsSupersededBy(&cp, s), e)
+	return d
 }
 
 // promoteToAllRouters ends the canary trial of m and sends its rules to all routers, because the
@@ -211,7 +211,7 @@ func promoteToAllRouters(m *policy.Mitigation, s *policy.State, atOnce string, e
 	d := mitigationUpdateDecision(reason.Started, &cp,
 		fmt.Sprintf("M%d, which was on trial at the canary %s, goes to all routers at once: %s", m.ID, m.Canary.Router, atOnce))
 	d.endReplacedMitigation(s, &cp, e)
-	return d.withSupersededEnded(s, &cp, mitigationsSupersededBy(&cp, s), e)
+	return d
 }
 
 // keepReplacedDuringTrial lets the mitigations that m replaces stay active while m is on canary

@@ -13,10 +13,10 @@ import (
 
 // stepsKeptInForce returns the escalation steps of m whose rules stay announced when m moves to the
 // given action, such as FlowSpec rules that remain beside a blackhole.
-func stepsKeptInForce(m *policy.Mitigation, s *policy.State, action attack.Action) []policy.KeptStep {
+func stepsKeptInForce(m *policy.Mitigation, action attack.Action) []policy.KeptStep {
 	var kept []policy.KeptStep
 	for step := range m.InForce {
-		if s.Composes() && step.Action.RouteKind() < action.RouteKind() {
+		if step.Action.RouteKind() < action.RouteKind() {
 			kept = append(kept, policy.KeptStep{Action: step.Action, Pieces: step.Cut.Pieces, Rules: step.Rules, Services: step.Services})
 		}
 	}

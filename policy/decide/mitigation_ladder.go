@@ -101,12 +101,6 @@ func decideEscalate(s *policy.State, r *EscalateRequest, e policy.Entry) Decisio
 			}
 		}
 		part := Decision{Mitigations: []*policy.Mitigation{next}, Changes: []policy.Change{&policy.PutMitigation{Mitigation: next}}}
-		if next.Step > m.Step {
-			part = part.withSupersededEnded(trial, next, mitigationsSupersededBy(next, trial), e)
-			if part.Verdict.Kind == policy.Refused {
-				return part
-			}
-		}
 		d.updateMitigations(part.Mitigations)
 		d.Changes = append(d.Changes, part.Changes...)
 		var err error
@@ -314,7 +308,7 @@ func withAction(m *policy.Mitigation, s *policy.State, old *policy.Mitigation, a
 	cp.Matches = before
 	cp.Services = p.services
 	cp.Edges = p.edges
-	cp.Kept = stepsKeptInForce(m, s, p.action)
+	cp.Kept = stepsKeptInForce(m, p.action)
 	if len(cp.Kept) > 0 && !slices.Equal(m.Targets, old.Targets) {
 		_, lost := recomputeKeptSteps(&cp, s, s, newRouterBudget(s, unlimitedDepth))
 		addNotes(&cp, lost...)

@@ -121,7 +121,7 @@ func (p *draft) narrowToReported(s *policy.State, m *policy.Mitigation, latest *
 func (d *Decision) scheduleNarrowing(s *policy.State, e policy.Entry) {
 	for _, c := range d.Changes {
 		put, ok := c.(*policy.PutMitigation)
-		if !ok || !s.Composes() {
+		if !ok {
 			continue
 		}
 		m := put.Mitigation
@@ -149,7 +149,7 @@ func setNarrowTime(m *policy.Mitigation, e policy.Entry) {
 // schedules the narrowing.
 func (p *draft) attackHasShrunk(s *policy.State, m *policy.Mitigation, now *policy.Attack) bool {
 	was, known := s.Attack(now.Source, now.AttackID)
-	if !s.Composes() || !known {
+	if !known {
 		return false
 	}
 	return !isAtLeastHalfOf(p.cut.Pieces, m) && !space.Covered(was.Targets, now.Targets)
@@ -158,8 +158,8 @@ func (p *draft) attackHasShrunk(s *policy.State, m *policy.Mitigation, now *poli
 // mustPersistNewTargets reports whether an attack's new targets must be logged immediately, because a
 // scheduled narrowing of m uses the logged targets without waiting for a report. So does the
 // revision of a rate limit that collectors share.
-func mustPersistNewTargets(m *policy.Mitigation, s *policy.State, was, now *policy.Attack) bool {
-	if !s.Composes() || slices.Equal(was.Targets, now.Targets) {
+func mustPersistNewTargets(m *policy.Mitigation, was, now *policy.Attack) bool {
+	if slices.Equal(was.Targets, now.Targets) {
 		return false
 	}
 	shared := len(m.Causes)+m.MoreCauses > 1

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/reason"
@@ -108,42 +107,22 @@ func idsOf(ms []*policy.Mitigation) []policy.MitigationID {
 	return ids
 }
 
-// mitigationsSupersededBy returns the weaker mitigations that m supersedes when its rules take
-// effect. It returns nil if the cluster composes overlapping mitigations.
-func mitigationsSupersededBy(m *policy.Mitigation, s *policy.State) []*policy.Mitigation {
-	if s.Composes() || m.Action.RouteKind() != wanted.FlowSpec || m.Action.Holds() == attack.HoldNothing {
-		return nil
-	}
-	var out []*policy.Mitigation
-	for other := range s.ActiveNear(m.Customer, m.Cut.Pieces, true) {
-		if other.ID == m.ID || other.Action.RouteKind() != wanted.FlowSpec {
-			continue
-		}
-		if _, how := findShadowing(scopedActionOf(other), scopedActionOf(m)); how == sortsBefore && isSupersededBy(other, scopedActionOf(m)) {
-			out = append(out, other)
-		}
-	}
-	return out
-}
-
 // keepStrongerMitigation keeps the attack on its current mitigation if that mitigation belongs to
 // another policy and is stronger than the draft. This situation arises after the attack's own
 // mitigation was superseded. It returns false in any other situation, or if the attack has changed
-// since. The argument shadowed is the mitigation that the draft would shadow, or nil.
-func (p *draft) keepStrongerMitigation(s *policy.State, current *policy.Mitigation, shadowed *policy.Mitigation, attack *policy.Attack) (Decision, bool) {
+// since.
+func (p *draft) keepStrongerMitigation(s *policy.State, current *policy.Mitigation, attack *policy.Attack) (Decision, bool) {
 	ofOtherPolicy := current != nil && current.Origin == policy.FromPolicy && current.Policy != p.policyName
 	if !ofOtherPolicy || p.isSatisfiedBy(current) {
 		return Decision{}, false
 	}
-	if current != shadowed {
-		att, ok := s.Attack(attack.Source, attack.AttackID)
-		sameReport := att.Vector == attack.Vector && att.Confidence == attack.Confidence && slices.Equal(att.Targets, attack.Targets)
-		if !ok || !sameReport || current.Phase != policy.Active {
-			return Decision{}, false
-		}
-		if !p.scopedAction().isWeakerThan(scopedActionOf(current)) || !p.scopedAction().isCoveredBy(scopedActionOf(current)) {
-			return Decision{}, false
-		}
+	att, ok := s.Attack(attack.Source, attack.AttackID)
+	sameReport := att.Vector == attack.Vector && att.Confidence == attack.Confidence && slices.Equal(att.Targets, attack.Targets)
+	if !ok || !sameReport || current.Phase != policy.Active {
+		return Decision{}, false
+	}
+	if !p.scopedAction().isWeakerThan(scopedActionOf(current)) || !p.scopedAction().isCoveredBy(scopedActionOf(current)) {
+		return Decision{}, false
 	}
 	d := repetitionDecision(current)
 	d.Verdict.Reason.Text = fmt.Sprintf("M%d of policy %s (%s) takes all that policy %s would (%s), and holds back more: it stays for this attack as well",

@@ -12,12 +12,10 @@ type NoteRequest struct {
 
 func (*NoteRequest) isRequest() {}
 
-// decideNote never refuses. If the cluster level is too low for the audit record, the record is
-// omitted.
-func decideNote(s *policy.State, r *NoteRequest) Decision {
-	d := Decision{Verdict: policy.Verdict{Kind: policy.Observed, Reason: reason.Unchanged.Textf("%s", r.Line)}}
-	if s.Level() >= policy.LevelRelease {
-		d.Changes = []policy.Change{&policy.NoteDifferences{Lines: []string{r.Line}}}
+// decideNote never refuses.
+func decideNote(r *NoteRequest) Decision {
+	return Decision{
+		Verdict: policy.Verdict{Kind: policy.Observed, Reason: reason.Unchanged.Textf("%s", r.Line)},
+		Changes: []policy.Change{&policy.NoteDifferences{Lines: []string{r.Line}}},
 	}
-	return d
 }

@@ -395,10 +395,9 @@ func approveStep(s *policy.State, m *policy.Mitigation, r *ApproveRequest, e pol
 		text += "; " + upstreamHoldText(next)
 	}
 	next.AddEvent(policy.Event{At: e.At, What: policy.EventEscalated, By: e.By, Code: reason.Escalated, Text: text})
-	d := mitigationUpdateDecision(approvalReasonCode(r.BreakGlass), next,
+	return mitigationUpdateDecision(approvalReasonCode(r.BreakGlass), next,
 		fmt.Sprintf("M%d escalates to step %d of %d, %s instead of %s: %s%s", m.ID, next.Step+1, len(m.Ladder),
 			next.Action, m.Action, format.Plural(len(next.Rules), next.Action.RouteWord()), reportText))
-	return d.withSupersededEnded(s, next, mitigationsSupersededBy(next, s), e)
 }
 
 // checkCircuitStillFull refuses an approved upstream step if the circuits to the given providers

@@ -180,7 +180,7 @@ func (p *draft) startManual(s *policy.State, breakGlass bool, need reason.Reason
 		return p.makeStartPending(s, m, need, e)
 	}
 	d := p.startedDecision(m)
-	if policy.IsCustomerSource(p.source) && len(found.notes) > 0 && s.Composes() {
+	if policy.IsCustomerSource(p.source) && len(found.notes) > 0 {
 		// Customers do not see notes, so mention the overlap in the verdict.
 		d.Verdict.Reason.Text += "; where it overlaps another mitigation, the stronger action applies"
 	}

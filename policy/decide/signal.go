@@ -335,7 +335,7 @@ func (c *signalEvaluation) joinActiveMitigation() (Decision, bool) {
 		c.draft.replacedRules = c.draft.exclusiveRules(c.s, c.draft.replaced)
 	}
 	c.related = findRelatedMitigations(c.s, c.draft, c.current, c.onlyCause)
-	if d, kept := c.draft.keepStrongerMitigation(c.s, c.current, c.related.shadowed, &c.update.Attack); kept && !c.failsCurrentPolicyRequirement() && c.sig.Revision == "" {
+	if d, kept := c.draft.keepStrongerMitigation(c.s, c.current, &c.update.Attack); kept && !c.failsCurrentPolicyRequirement() && c.sig.Revision == "" {
 		return d, true
 	}
 	if c.related.covering == nil || c.related.covering.Phase != policy.Active {

@@ -310,7 +310,7 @@ func recordAttackIfChanged(s *policy.State, d Decision, attack *policy.PutAttack
 	if !ok || m.Phase != policy.Active && m.Phase != policy.Pending {
 		next.Mitigation, next.Unanswered = 0, true
 	}
-	needed := ok && mustPersistNewTargets(m, s, &att, &next)
+	needed := ok && mustPersistNewTargets(m, &att, &next)
 	if running && !needed && !attackChangeWorthLogging(&att, &next, ok && len(m.Causes)+m.MoreCauses > 1, e.At) {
 		return d
 	}

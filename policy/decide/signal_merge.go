@@ -18,7 +18,7 @@ func (p *draft) mergeInto(s *policy.State, m *policy.Mitigation, attack *policy.
 	next := *m
 	why := addCause(&next, policy.Cause{Source: attack.Attack.Source, AttackID: attack.Attack.AttackID, Since: e.At}, p, e)
 	raiseConfidence(&next, p.signal)
-	recordRevision(s, &next, p.signal.Revision, e)
+	recordRevision(&next, p.signal.Revision, e)
 	if len(next.Reported) > 0 {
 		next.Reported = mergeReported(next.Reported, p.reportedTargets())
 	}

@@ -148,8 +148,6 @@ func (c *signalEvaluation) unusedProposalText(selected *inventory.Policy, custom
 		return ""
 	case !p.Helps():
 		return notUsed + "it " + proposalOutcomeText(p)
-	case c.s.Level() < policy.LevelOutcome:
-		return notUsed + "the cluster is below level 5 (run tidegate cluster finalize, then apply default-proposal from tidegate policy defaults)"
 	}
 	for _, cand := range compiledPoliciesOf(c.s).all {
 		if cand.Require != inventory.RequireProposal || !inventory.Selects(cand.Vectors, c.sig.Vector) {

@@ -142,8 +142,8 @@ func TestProposalRespectsProtectionAndMatchLimit(t *testing.T) {
 	// The proposal discards TCP from 20.0.0.0/16, 20.1.0.0/16 and so on. The network 20.5.0.0/16
 	// contains the protected block, and tcp/22 is a service.
 	d := w.must(policy.Mitigated, reason.Mitigated, w.proposalSignal("a", 0, sourceMatches(attack.MaxProposed)...))
-	if d.Verdict.OmittedSignatures() == "" {
-		t.Error("OmittedSignatures() is empty, want a warning about the protected source")
+	if d.Verdict.Omitted == "" {
+		t.Error("Omitted is empty, want a warning about the protected source")
 	}
 	for packets, discarded := range map[string]bool{
 		"src 20.127.0.1/32 proto tcp dport 80": true,

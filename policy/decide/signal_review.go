@@ -31,10 +31,9 @@ func partsOfSameAttack(a *policy.Attack, other *policy.Attack) bool {
 	return a.Source == other.Source && cmp.Or(a.Signatures.PartOf, a.AttackID) == cmp.Or(other.Signatures.PartOf, other.AttackID)
 }
 
-// tracksSignatures reports whether the signal has signatures or a proposal, and the cluster level
-// permits logging them.
+// tracksSignatures reports whether the signal has signatures or a proposal.
 func (c *signalEvaluation) tracksSignatures() bool {
-	return c.s.Level() >= policy.LevelOutcome && (len(c.sig.Signatures) > 0 || c.sig.Proposal != nil)
+	return len(c.sig.Signatures) > 0 || c.sig.Proposal != nil
 }
 
 // recordSignatures fills in the Signatures of the attack's next record: its earlier withdrawals,

@@ -27,12 +27,8 @@ const (
 
 // recordRevision records in m the detector's reason for revising the rules, if revision is not
 // empty. m must be an unshared copy.
-func recordRevision(s *policy.State, m *policy.Mitigation, revision string, e policy.Entry) {
-	switch {
-	case revision == "":
-	case s.Level() < policy.LevelIncident:
-		addNotes(m, "revised: "+revision)
-	default:
+func recordRevision(m *policy.Mitigation, revision string, e policy.Entry) {
+	if revision != "" {
 		m.AddEvent(policy.Event{At: e.At, What: policy.EventRevised, By: e.By, Code: reason.Mitigated, Text: revision})
 	}
 }
@@ -42,7 +38,7 @@ func recordRevision(s *policy.State, m *policy.Mitigation, revision string, e po
 // cause trigger this. It returns false if nothing changes.
 func (c *signalEvaluation) rebalanceRateLimit() (Decision, bool) {
 	m := c.current
-	if len(c.draft.limitShares) == 0 || m.Action.Kind != attack.RateLimit || c.s.Level() < policy.LevelIncident {
+	if len(c.draft.limitShares) == 0 || m.Action.Kind != attack.RateLimit {
 		return Decision{}, false
 	}
 	leads := len(m.Causes) > 0 && c.update.Attack.IsCause(m.Causes[0])
@@ -58,7 +54,7 @@ func (c *signalEvaluation) rebalanceRateLimit() (Decision, bool) {
 	}
 	next := *m
 	next.Rules = rules
-	recordRevision(c.s, &next, fmt.Sprintf("the traffic to %s needs a larger share of the rate limit", space.List(starved)), c.e)
+	recordRevision(&next, fmt.Sprintf("the traffic to %s needs a larger share of the rate limit", space.List(starved)), c.e)
 	d := repetitionDecision(&next)
 	d.Changes = []policy.Change{&policy.PutMitigation{Mitigation: &next}}
 	return d, true

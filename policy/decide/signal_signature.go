@@ -188,10 +188,9 @@ func (c *signalEvaluation) reuseSignatures() {
 		if m.Policy != p.policyName || !targetsWithin(p.targets, m.Targets) || !attack.NearlyCovers(m.AttackMatches(), p.variants) {
 			continue
 		}
-		// The detector may have abandoned the older mitigation m because it does harm. Below
-		// policy.LevelIncident such revisions are not recorded, so one is assumed.
+		// The detector may have abandoned the older mitigation m because it does harm.
 		older := c.current != nil && m.ID < c.current.ID
-		if older && (wasRevised(c.current) || c.s.Level() < policy.LevelIncident) {
+		if older && wasRevised(c.current) {
 			continue
 		}
 		follows := m.Phase == policy.Active && len(m.Causes) > 0 && !c.update.Attack.IsCause(m.Causes[0])

@@ -13,7 +13,6 @@ import (
 	"golang.org/x/oauth2"
 
 	"github.com/tidegate/tidegate/api/auth"
-	"github.com/tidegate/tidegate/policy"
 )
 
 // flowCookie is the name of the cookie that holds the authFlow while a user signs in at the OIDC
@@ -62,14 +61,6 @@ func safeRedirectPath(next string) string {
 // reached by a link instead of a form, because the Content-Security-Policy does not let a form's
 // response redirect to another site.
 func (s *SignIn) redirectToProvider(w http.ResponseWriter, r *http.Request) {
-	if s.deps.State().Level() < policy.LevelRelease {
-		// Older nodes support neither OIDC accounts nor the revocation of sign-ins.
-		s.renderPage(w, page{
-			status: http.StatusServiceUnavailable, Title: "The cluster is being upgraded",
-			Text: "You can sign in with the identity provider after an admin has run tidegate cluster finalize.", ByLink: true,
-		})
-		return
-	}
 	f := authFlow{state: rand.Text(), nonce: rand.Text(), verifier: oauth2.GenerateVerifier(), next: safeRedirectPath(r.FormValue("next"))}
 	to, err := s.provider.authorizationURL(r.Context(), f)
 	if err != nil {
@@ -107,7 +98,7 @@ func (s *SignIn) handleCallback(w http.ResponseWriter, r *http.Request) {
 		})
 		return
 	}
-	id, claims, err := s.provider.exchangeCode(r.Context(), f, r.FormValue("code"), s.deps.State().Level())
+	id, claims, err := s.provider.exchangeCode(r.Context(), f, r.FormValue("code"))
 	choices := s.allowedIdentities(id, claims)
 	switch {
 	case errors.Is(err, errClaim):

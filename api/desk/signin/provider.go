@@ -115,7 +115,7 @@ var errClaim = errors.New("the OIDC provider did not identify the user")
 
 // exchangeCode exchanges an authorization code for an ID token, verifies the token, and returns the
 // user's identity, without a role, and the claims.
-func (p *oidcClient) exchangeCode(ctx context.Context, f authFlow, code string, level policy.Level) (id auth.Identity, claims map[string]any, err error) {
+func (p *oidcClient) exchangeCode(ctx context.Context, f authFlow, code string) (id auth.Identity, claims map[string]any, err error) {
 	defer func() {
 		if err != nil {
 			// Repeat the discovery next time, because the provider's keys or endpoints may have
@@ -143,7 +143,7 @@ func (p *oidcClient) exchangeCode(ctx context.Context, f authFlow, code string, 
 	if err := idToken.Claims(&claims); err != nil {
 		return id, nil, fmt.Errorf("cannot read the ID token: %w", err)
 	}
-	account := p.accountID(idToken, claims, level)
+	account := p.accountID(idToken, claims)
 	// Some providers keep the ID token short, and return the other claims from the UserInfo
 	// endpoint.
 	if p.needsUserInfo(claims) && found.UserInfoEndpoint() != "" {
@@ -282,17 +282,12 @@ func (p *oidcClient) explainMissingRole(claims map[string]any) string {
 //
 // A provider may give one person different subjects for different clients (OpenID Connect Core,
 // section 8). The CLIENT part tells the approval check which subjects it can compare. Entra ID's
-// object ID is the same for all clients, so its hash is used instead, with the suffix ".oid". While
-// the cluster level is below policy.LevelDefence, the ID is only SUBJECT.
-func (p *oidcClient) accountID(token *oidc.IDToken, claims map[string]any, level policy.Level) string {
+// object ID is the same for all clients, so its hash is used instead, with the suffix ".oid".
+func (p *oidcClient) accountID(token *oidc.IDToken, claims map[string]any) string {
 	subject := hashAccount(token.Issuer, token.Subject)
 	tenant, _ := claims["tid"].(string)
 	object, _ := claims["oid"].(string)
-	switch {
-	case level < policy.LevelDefence:
-		// An older leader would treat two forms of one account's ID as two people.
-		return subject
-	case tenant != "" && object != "":
+	if tenant != "" && object != "" {
 		return hashAccount(tenant, object) + ".oid"
 	}
 	return subject + "." + hashAccount(token.Issuer, p.cfg.ClientID)[:6]

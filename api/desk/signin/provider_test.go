@@ -228,10 +228,6 @@ func TestOIDCClaimsDetermineIdentityOrErrorPage(t *testing.T) {
 			name: "down", claims: said("alice", "noc"), code: 503, says: "tidegate desk --open", who: "nobody",
 			change: func(_ *fakeProvider, s *site) { delete(s.web, "login.test") },
 		},
-		{
-			name: "a cluster that was not finalized", claims: said("alice", "noc"), code: 503, says: "tidegate cluster finalize", who: "nobody",
-			change: func(_ *fakeProvider, s *site) { s.state = policy.NewState() },
-		},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {

@@ -18,17 +18,13 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
-
-	"github.com/tidegate/tidegate/policy"
 )
 
 // codec converts domain values to their protobuf form (the pack methods) and back (the unpack
 // methods). It records the first error and continues, so that the conversion code needs no error
 // handling. The caller must check err at the end.
 type codec struct {
-	// level is the cluster level for which values are encoded.
-	level policy.Level
-	err   error
+	err error
 }
 
 // fail records err, unless an earlier error has been recorded.

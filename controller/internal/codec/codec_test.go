@@ -166,13 +166,8 @@ func changes() []policy.Change {
 	}
 }
 
-// writtenLevels returns the cluster levels that have different encodings.
-func writtenLevels() []policy.Level {
-	return []policy.Level{policy.LevelMembers, policy.LevelRelease, policy.LevelMax}
-}
-
 // TestEveryChangeRoundTripsThroughLog fills each type of change with random values, and checks that
-// it is unchanged after encoding and decoding a log entry at each cluster level.
+// it is unchanged after encoding and decoding a log entry.
 func TestEveryChangeRoundTripsThroughLog(t *testing.T) {
 	p, err := NewPacker()
 	if err != nil {
@@ -193,66 +188,44 @@ func TestEveryChangeRoundTripsThroughLog(t *testing.T) {
 			if !ok {
 				t.Fatalf("%T does not implement policy.Change", v.Interface())
 			}
-			for _, level := range writtenLevels() {
-				if tooNew(level, ch) {
-					continue
-				}
-				want := Item{By: operator, Reason: "because", RequestID: "id", Changes: []policy.Change{ch}}
-				b, err := PackItem(level, want)
-				if err != nil {
-					t.Fatalf("PackItem with a %T: %v", ch, err)
-				}
-				data, err := p.Pack(7, time.Unix(1e9, 5), [][]byte{b})
-				if err != nil {
-					t.Fatal(err)
-				}
-				env, err := p.Unpack(data)
-				if err != nil {
-					t.Fatalf("Unpack of an entry with a %T: %v", ch, err)
-				}
-				got := env.Items[0]
-				if env.Base != 7 || !env.At.Equal(time.Unix(1e9, 5)) || got.By != want.By || got.Reason != want.Reason || got.RequestID != want.RequestID {
-					t.Fatalf("Unpack = %+v, want base 7, the packed time, and the principal, reason and request ID of %+v", env, want)
-				}
-				if diff := cmp.Diff(want.Changes, got.Changes, cmpNetip()); diff != "" {
-					t.Fatalf("decoded %T at level %d (-want +got):\n%s", ch, level, diff)
-				}
+			want := Item{By: operator, Reason: "because", RequestID: "id", Changes: []policy.Change{ch}}
+			b, err := PackItem(want)
+			if err != nil {
+				t.Fatalf("PackItem with a %T: %v", ch, err)
+			}
+			data, err := p.Pack(7, time.Unix(1e9, 5), [][]byte{b})
+			if err != nil {
+				t.Fatal(err)
+			}
+			env, err := p.Unpack(data)
+			if err != nil {
+				t.Fatalf("Unpack of an entry with a %T: %v", ch, err)
+			}
+			got := env.Items[0]
+			if env.Base != 7 || !env.At.Equal(time.Unix(1e9, 5)) || got.By != want.By || got.Reason != want.Reason || got.RequestID != want.RequestID {
+				t.Fatalf("Unpack = %+v, want base 7, the packed time, and the principal, reason and request ID of %+v", env, want)
+			}
+			if diff := cmp.Diff(want.Changes, got.Changes, cmpNetip()); diff != "" {
+				t.Fatalf("decoded %T (-want +got):\n%s", ch, diff)
 			}
 		}
 	}
 }
 
-// tooNew reports whether a change has a document with a field that the cluster level lacks. The
-// leader never writes such a change at that level.
-func tooNew(level policy.Level, ch any) bool {
-	switch ch := ch.(type) {
-	case *policy.PutDocument:
-		return policy.LevelOf(ch) > level
-	case *policy.PutOrder:
-		return policy.LevelOf(ch) > level
-	}
-	return false
-}
-
 // TestEachDocumentFieldRoundTrips checks that each field of each kind of document survives encoding
-// on its own, at every cluster level that has the field.
+// on its own.
 func TestEachDocumentFieldRoundTrips(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	for _, kind := range documents() {
 		typ := reflect.TypeOf(kind).Elem()
 		for i := range typ.NumField() {
-			for _, level := range writtenLevels() {
-				v := reflect.New(typ)
-				fill(t, v.Elem().Field(i), r)
-				want, _ := v.Interface().(inventory.Document)
-				if tooNew(level, &policy.PutDocument{Document: want}) {
-					continue
-				}
-				c := codec{level: level}
-				got := c.unpackDocument(c.packDocument(want))
-				if diff := cmp.Diff(want, got, cmpNetip()); diff != "" || c.err != nil {
-					t.Errorf("decoded %s.%s at level %d: error %v, want nil; document (-want +got):\n%s", typ.Name(), typ.Field(i).Name, level, c.err, diff)
-				}
+			v := reflect.New(typ)
+			fill(t, v.Elem().Field(i), r)
+			want, _ := v.Interface().(inventory.Document)
+			var c codec
+			got := c.unpackDocument(c.packDocument(want))
+			if diff := cmp.Diff(want, got, cmpNetip()); diff != "" || c.err != nil {
+				t.Errorf("decoded %s.%s: error %v, want nil; document (-want +got):\n%s", typ.Name(), typ.Field(i).Name, c.err, diff)
 			}
 		}
 	}
@@ -301,7 +274,7 @@ func TestUnpackDocumentRejectsUnknownOrCorruptData(t *testing.T) {
 }
 
 // TestEveryRecordRoundTripsThroughSnapshot fills each type of snapshot record with random values,
-// and checks that it is unchanged after encoding and decoding at each cluster level.
+// and checks that it is unchanged after encoding and decoding.
 func TestEveryRecordRoundTripsThroughSnapshot(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	records := []policy.Record{
@@ -317,22 +290,17 @@ func TestEveryRecordRoundTripsThroughSnapshot(t *testing.T) {
 			v := reflect.New(reflect.TypeOf(kind).Elem())
 			fill(t, v.Elem(), r)
 			want, _ := v.Interface().(policy.Record)
-			for _, level := range writtenLevels() {
-				if tooNew(level, want) {
-					continue
-				}
-				c := codec{level: level}
-				b, err := proto.Marshal(c.packRecord(want))
-				if err != nil || c.err != nil {
-					t.Fatal(err, c.err)
-				}
-				var rec raftv1.Record
-				if err := unmarshalStrict(b, &rec); err != nil {
-					t.Fatal(err)
-				}
-				if diff := cmp.Diff(want, c.unpackRecord(&rec), cmpNetip()); diff != "" || c.err != nil {
-					t.Fatalf("decoded %T at level %d: error %v, want nil; record (-want +got):\n%s", want, level, c.err, diff)
-				}
+			var c codec
+			b, err := proto.Marshal(c.packRecord(want))
+			if err != nil || c.err != nil {
+				t.Fatal(err, c.err)
+			}
+			var rec raftv1.Record
+			if err := unmarshalStrict(b, &rec); err != nil {
+				t.Fatal(err)
+			}
+			if diff := cmp.Diff(want, c.unpackRecord(&rec), cmpNetip()); diff != "" || c.err != nil {
+				t.Fatalf("decoded %T: error %v, want nil; record (-want +got):\n%s", want, c.err, diff)
 			}
 		}
 	}
@@ -381,20 +349,14 @@ func TestPackerRejectsOversizedAndInvalidEntries(t *testing.T) {
 	noise := make([]byte, MaxEntry+1)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(noise) // never fails
 	for _, row := range []struct {
-		name  string
-		level policy.Level
-		item  []byte
-		text  string // expected error, or empty if the entry fits
+		name string
+		item []byte
+		text string // expected error, or empty if the entry fits
 	}{
-		{"compressed", policy.LevelRelease, noise, "the change needs 8.1 MiB compressed in the raft log, but the limit for one entry is 8 MiB" + way},
-		{"uncompressed", policy.LevelRelease, make([]byte, maxBody), "the change needs 64.1 MiB uncompressed in the raft log, but the limit for one entry is 64 MiB" + way},
-		{"compressed, just below the limit", policy.LevelRelease, noise[:MaxEntry-1<<10], ""},
-		{"compressed, before the release", policy.LevelMembers, noise[:600<<10], "the change needs 0.6 MiB compressed in the raft log, but the limit for one entry is 0.5 MiB; " +
-			"when every node runs this version, tidegate cluster finalize raises the limit to 8 MiB" + way},
-		{"uncompressed, before the release", policy.LevelMembers, make([]byte, 20<<20), "the change needs 20.1 MiB uncompressed in the raft log, but the limit for one entry is 16 MiB; " +
-			"when every node runs this version, tidegate cluster finalize raises the limit to 64 MiB" + way},
+		{"compressed", noise, "the change needs 8.1 MiB compressed in the raft log, but the limit for one entry is 8 MiB" + way},
+		{"uncompressed", make([]byte, maxBody), "the change needs 64.1 MiB uncompressed in the raft log, but the limit for one entry is 64 MiB" + way},
+		{"compressed, just below the limit", noise[:MaxEntry-1<<10], ""},
 	} {
-		p.level.Store(uint32(row.level))
 		_, err := p.Pack(1, time.Unix(1, 0), [][]byte{row.item})
 		text := ""
 		if err != nil {
@@ -417,7 +379,7 @@ func TestPackerRejectsOversizedAndInvalidEntries(t *testing.T) {
 		{Changes: []policy.Change{&policy.PutDocument{Document: &inventory.ProtectedBlock{Kind: "new"}}}},
 		{Changes: []policy.Change{&policy.PutDocument{Document: &inventory.Router{Validation: "new"}}}},
 	} {
-		if _, err := PackItem(policy.LevelMax, bad); err == nil {
+		if _, err := PackItem(bad); err == nil {
 			t.Errorf("PackItem(%+v) succeeded, want an error", bad)
 		}
 	}
@@ -429,7 +391,7 @@ func TestPackerRejectsOversizedAndInvalidEntries(t *testing.T) {
 func TestUnmarshalStrictRejectsUnknownFields(t *testing.T) {
 	var put policy.PutMitigation
 	fill(t, reflect.ValueOf(&put).Elem(), rand.New(rand.NewPCG(9, 10)))
-	plain, err := PackItem(policy.LevelMax, Item{By: operator, Reason: "test", Changes: []policy.Change{&put}})
+	plain, err := PackItem(Item{By: operator, Reason: "test", Changes: []policy.Change{&put}})
 	if err != nil {
 		t.Fatal(err)
 	}

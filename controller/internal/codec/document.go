@@ -20,9 +20,9 @@ import (
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
-// From cluster level 3 on, a document is encoded by reflection, as the fields of its structs in the
-// protobuf wire format. A field's number is its position in hashedFields of package policy, so a
-// new field needs no code here. Zero values and empty slices are omitted.
+// A document is encoded by reflection, as the fields of its structs in the protobuf wire format. A
+// field's number is its position in hashedFields of package policy, so a new field needs no code
+// here. Zero values and empty slices are omitted.
 //
 // The API's messages are not suitable for the log. They hold less information than the State: an
 // omitted limit means the default in the API, but no limit in the State. Their meaning may also
@@ -64,11 +64,12 @@ func newDocument(k inventory.DocumentKind) inventory.Document {
 	return nil
 }
 
-// packDocument encodes a document in the format of the codec's cluster level, which every member
-// can read.
+// packDocument encodes a document. The reader selects the format by content, so even the snapshot
+// of a cluster at level 1 or 2 can have this format.
 func (c *codec) packDocument(d inventory.Document) *raftv1.Document {
-	if d == nil || c.level < policy.LevelRelease {
-		return c.packDocumentLevel2(d)
+	if d == nil {
+		c.failUnknown("document of type", "<nil>")
+		return nil
 	}
 	return &raftv1.Document{Document: &raftv1.Document_Stored{Stored: &raftv1.StoredDocument{
 		Kind:   stringToEnum[raftv1.DocumentKind](c, d.Ref().Kind, DocumentKinds(), "document kind"),

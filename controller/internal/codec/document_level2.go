@@ -1,8 +1,6 @@
 package codec
 
 import (
-	"fmt"
-
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy/attack"
@@ -10,9 +8,9 @@ import (
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
-// This file converts documents in the format of cluster levels 1 and 2, which has an explicit
-// protobuf field for each struct field. Newer fields are missing here, because policy.LevelOf keeps
-// documents that use them out of clusters at these levels.
+// This file reads documents in the format of cluster levels 1 and 2, which has an explicit
+// protobuf field for each struct field. Newer fields are missing here, because no cluster at those
+// levels could store them.
 
 // The following functions return the string values that document fields may have at any level. The
 // index of a value is its number in the protobuf enum. A node stops when it reads an unknown value,
@@ -31,59 +29,6 @@ func blockKinds() []inventory.BlockKind {
 
 func validationModes() []inventory.Validation {
 	return []inventory.Validation{"", inventory.ValidationIBGP9117, inventory.ValidationDisabled}
-}
-
-func (c *codec) packDocumentLevel2(d inventory.Document) *raftv1.Document {
-	switch d := d.(type) {
-	case *inventory.Customer:
-		return &raftv1.Document{Document: &raftv1.Document_Customer{Customer: c.packCustomer(d)}}
-	case *inventory.ProtectedBlock:
-		return &raftv1.Document{Document: &raftv1.Document_ProtectedBlock{ProtectedBlock: &raftv1.ProtectedBlock{
-			Name:     d.Name,
-			Purpose:  stringToEnum[raftv1.BlockKind](c, d.Kind, blockKinds(), "block kind"),
-			Prefixes: mapSlice(d.Prefixes, packPrefix),
-			Note:     d.Note,
-		}}}
-	case *inventory.Router:
-		return &raftv1.Document{Document: &raftv1.Document_Router{Router: c.packRouter(d)}}
-	case *inventory.Policy:
-		return &raftv1.Document{Document: &raftv1.Document_Policy{Policy: c.packPolicy(d)}}
-	case *inventory.Safeguards:
-		return &raftv1.Document{Document: &raftv1.Document_Safeguards{Safeguards: &raftv1.Safeguards{
-			Name:                   d.Name,
-			WidestIpv4:             uint32(d.WidestIPv4),
-			WidestIpv6:             uint32(d.WidestIPv6),
-			MaxPieces:              int64(d.MaxPieces),
-			MaxMitigations:         int64(d.MaxMitigations),
-			DefaultLifetime:        packDuration(d.DefaultLifetime),
-			MaxLifetime:            packDuration(d.MaxLifetime),
-			MaxRemovedLinksPercent: d.MaxRemovedLinksPercent,
-			ShortestRtbhIpv4:       uint32(d.ShortestRTBHIPv4),
-			ShortestRtbhIpv6:       uint32(d.ShortestRTBHIPv6),
-			MaxRtbhRoutes:          int64(d.MaxRTBHRoutes),
-			ApprovalTimeout:        packDuration(d.ApprovalTimeout),
-			ApprovalAddresses:      int64(d.ApprovalAddresses),
-			ApprovalWithdrawals:    int64(d.ApprovalWithdrawals),
-			ApprovalRemovals:       int64(d.ApprovalRemovals),
-			BreakGlassLifetime:     packDuration(d.BreakGlassLifetime),
-			CanaryTime:             packDuration(d.CanaryTime),
-			CanaryRouter:           d.CanaryRouter,
-
-			Widest:                      packWidestByAction(&d.Widest),
-			MinConfidence:               packConfidence(&d.MinConfidence),
-			MaxRules:                    int64(d.MaxRules),
-			OperatorShare:               d.OperatorShare,
-			SourceShare:                 d.SourceShare,
-			MaxStartsPerMinute:          int64(d.MaxStartsPerMinute),
-			MaxStartsPerMinutePerSource: int64(d.MaxStartsPerMinutePerSource),
-			MaxRulesPerMinute:           int64(d.MaxRulesPerMinute),
-			Quarantine:                  packThresholds(&d.Quarantine),
-		}}}
-	case *inventory.Detector:
-		return &raftv1.Document{Document: &raftv1.Document_Detector{Detector: &raftv1.Detector{Name: d.Name, Trust: d.Trust, Note: d.Note}}}
-	}
-	c.failUnknown("document of type", fmt.Sprintf("%T", d))
-	return nil
 }
 
 func (c *codec) unpackDocumentLevel2(d *raftv1.Document) inventory.Document {
@@ -141,34 +86,6 @@ func (c *codec) unpackDocumentLevel2(d *raftv1.Document) inventory.Document {
 	return nil
 }
 
-func (c *codec) packPolicy(d *inventory.Policy) *raftv1.Policy {
-	return &raftv1.Policy{
-		Name:           d.Name,
-		Priority:       int64(d.Priority),
-		Vectors:        convertStrings[string](d.Vectors),
-		Customers:      convertStrings[string](d.Customers),
-		Sources:        d.Sources,
-		Tags:           d.Tags,
-		MinRate:        float64(d.MinRate),
-		MinPackets:     float64(d.MinPackets),
-		MinConfidence:  d.MinConfidence,
-		When:           d.When,
-		Mode:           string(d.Mode),
-		MatchOn:        convertStrings[string](d.MatchOn),
-		MaxMatches:     int64(d.MaxMatches),
-		MaxMitigations: int64(d.MaxMitigations),
-		MaxPerHour:     int64(d.MaxPerHour),
-		Quorum:         int64(d.Quorum),
-		Aggregate:      packAggregate(d.Aggregate),
-		Action:         c.packAction(d.Action),
-		Ladder:         mapSlice(d.Ladder, c.packStep),
-		Quiet:          packDuration(d.Quiet),
-		Relax:          string(d.Relax),
-		Lifetime:       packDuration(d.Lifetime),
-		Groups:         d.Groups,
-	}
-}
-
 func (c *codec) unpackPolicy(p *raftv1.Policy) *inventory.Policy {
 	return &inventory.Policy{
 		Name:           p.GetName(),
@@ -197,29 +114,6 @@ func (c *codec) unpackPolicy(p *raftv1.Policy) *inventory.Policy {
 	}
 }
 
-func (c *codec) packCustomer(d *inventory.Customer) *raftv1.Customer {
-	return &raftv1.Customer{
-		Id:             string(d.ID),
-		Name:           d.Name,
-		Official:       mapSlice(d.Official, packPrefix),
-		Within:         string(d.Within),
-		Contacts:       d.Contacts,
-		Tags:           d.Tags,
-		MaxMitigations: int64(d.MaxMitigations),
-		Services:       mapSlice(d.Services, c.packService),
-		MaxRules:       int64(d.MaxRules),
-		Mitigation:     string(d.Mitigation),
-		ManualVectors:  convertStrings[string](d.ManualVectors),
-		SelfService:    convertStrings[string](d.SelfService),
-		Links: mapSlice(d.Links, func(l inventory.Link) *raftv1.Link {
-			return &raftv1.Link{
-				Prefix: packPrefix(l.Prefix), Pe: l.PE, Interface: l.Interface, Block: l.Block,
-				State: stringToEnum[raftv1.LinkState](c, l.State, linkStates(), "link state"),
-			}
-		}),
-	}
-}
-
 func (c *codec) unpackCustomer(d *raftv1.Customer) *inventory.Customer {
 	return &inventory.Customer{
 		ID:             inventory.CustomerID(d.GetId()),
@@ -240,31 +134,6 @@ func (c *codec) unpackCustomer(d *raftv1.Customer) *inventory.Customer {
 				State: enumToString(c, l.GetState(), linkStates(), "link state"),
 			}
 		}),
-	}
-}
-
-func (c *codec) packRouter(d *inventory.Router) *raftv1.Router {
-	return &raftv1.Router{
-		Name:    d.Name,
-		Address: packAddr(d.Address),
-		Port:    uint32(d.Port),
-		Asn:     uint32(d.ASN),
-		Group:   d.Group,
-		Families: mapSlice(d.Families, func(f flowspec.Family) raftv1.Family {
-			return convertEnum[raftv1.Family](c, f, raftv1.Family_name, "family")
-		}),
-		Validation:     stringToEnum[raftv1.Validation](c, d.Validation, validationModes(), "validation"),
-		Profile:        d.Profile,
-		MaxPrefix:      int64(d.MaxPrefix),
-		RulesPerSecond: int64(d.RulesPerSecond),
-		PasswordSecret: d.PasswordSecret,
-		TtlSecurity:    d.TTLSecurity,
-		Multihop:       uint32(d.Multihop),
-		Carries:        convertEnum[raftv1.RouteKind](c, d.Carries, raftv1.RouteKind_name, "kind of route"),
-		DiscardIpv4:    packAddr(d.DiscardIPv4),
-		DiscardIpv6:    packAddr(d.DiscardIPv6),
-		AcceptUntested: d.AcceptUntested,
-		MaxEntries:     int64(d.MaxEntries),
 	}
 }
 

@@ -22,10 +22,6 @@ const (
 	// maxBody is the maximum decompressed size of a log entry's body, so that a small entry cannot
 	// exhaust a node's memory.
 	maxBody = 64 << 20
-	// maxEntryLegacy and maxBodyLegacy are the limits below policy.LevelRelease. Older nodes reject
-	// larger entries.
-	maxEntryLegacy = 512 << 10
-	maxBodyLegacy  = 16 << 20
 	// compressAbove is the body size in bytes above which an entry is compressed.
 	compressAbove = 1 << 10
 )
@@ -80,10 +76,9 @@ func NewPacker() (*Packer, error) {
 // SetLevel sets the cluster level of the entries that Pack encodes.
 func (p *Packer) SetLevel(level policy.Level) { p.level.Store(uint32(level)) }
 
-// PackItem encodes one item in the format of the given cluster level. The result is an input for
-// Packer.Pack.
-func PackItem(level policy.Level, it Item) ([]byte, error) {
-	c := codec{level: level}
+// PackItem encodes one item. The result is an input for Packer.Pack.
+func PackItem(it Item) ([]byte, error) {
+	var c codec
 	out := &raftv1.Item{By: string(it.By), Reason: it.Reason, RequestId: string(it.RequestID)}
 	out.Changes = mapSlice(it.Changes, c.packChange)
 	if c.err != nil {
@@ -98,10 +93,8 @@ func PackItem(level policy.Level, it Item) ([]byte, error) {
 
 // tooLargeError reports that an entry would exceed the size limit of the raft log.
 type tooLargeError struct {
-	// size, limit and releaseLimit are in bytes. releaseLimit is the limit that applies at
-	// policy.LevelRelease and above.
-	size, limit, releaseLimit int
-	form                      string
+	size, limit int // in bytes
+	form        string
 }
 
 // Error implements error. The text is addressed to an operator whose documents do not fit into one
@@ -109,36 +102,22 @@ type tooLargeError struct {
 func (e *tooLargeError) Error() string {
 	const mebi = 1 << 20
 	text := fmt.Sprintf("the change needs %.1f MiB %s in the raft log, but the limit for one entry is %g MiB", math.Ceil(float64(e.size)*10/mebi)/10, e.form, float64(e.limit)/mebi)
-	if e.limit < e.releaseLimit {
-		text += fmt.Sprintf("; when every node runs this version, tidegate cluster finalize raises the limit to %d MiB", e.releaseLimit/mebi)
-	}
 	return text + "; apply some of the files first, without --prune: documents that are already applied do not count toward the limit"
 }
 
 // Is reports whether target is ErrTooLarge.
 func (e *tooLargeError) Is(target error) bool { return target == ErrTooLarge }
 
-// EntryLimits returns the maximum compressed and uncompressed size of an entry's body at the given
-// cluster level, in bytes.
-func EntryLimits(level policy.Level) (compressed, body int) {
-	if level < policy.LevelRelease {
-		return maxEntryLegacy, maxBodyLegacy
-	}
-	return MaxEntry, maxBody
-}
-
 // Pack encodes a log entry from items that PackItem has encoded. It returns ErrTooLarge if the body
-// exceeds 8 MiB compressed or 64 MiB uncompressed. Below policy.LevelRelease, the limits are 512
-// KiB and 16 MiB.
+// exceeds 8 MiB compressed or 64 MiB uncompressed.
 func (p *Packer) Pack(base policy.Index, at time.Time, items [][]byte) ([]byte, error) {
 	level := max(p.level.Load(), uint32(policy.LevelFirst))
-	maxCompressed, maxUncompressed := EntryLimits(policy.Level(level))
 	size := 0
 	for _, it := range items {
 		size += protowire.SizeTag(1) + protowire.SizeBytes(len(it))
 	}
-	if size > maxUncompressed {
-		return nil, &tooLargeError{size, maxUncompressed, maxBody, "uncompressed"}
+	if size > maxBody {
+		return nil, &tooLargeError{size, maxBody, "uncompressed"}
 	}
 	body := make([]byte, 0, size)
 	for _, it := range items {
@@ -154,8 +133,8 @@ func (p *Packer) Pack(base policy.Index, at time.Time, items [][]byte) ([]byte, 
 		e.Compression = raftv1.Compression_COMPRESSION_ZSTD
 		e.Body = p.enc.EncodeAll(body, nil)
 	}
-	if len(e.GetBody()) > maxCompressed {
-		return nil, &tooLargeError{len(e.GetBody()), maxCompressed, MaxEntry, "compressed"}
+	if len(e.GetBody()) > MaxEntry {
+		return nil, &tooLargeError{len(e.GetBody()), MaxEntry, "compressed"}
 	}
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(e)
 	if err != nil {

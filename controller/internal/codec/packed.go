@@ -15,7 +15,6 @@ import (
 // at the start of the decision. If the first change stores a request that awaits approval, they
 // come from that request.
 type PackedDocuments struct {
-	level policy.Level
 	// raw is the encoding of the documents, as fields of a raftv1.Item or a raftv1.Order.
 	raw []byte
 
@@ -29,11 +28,11 @@ type PackedDocuments struct {
 	requestDocs, decodedRequestDocs []inventory.Document
 }
 
-// PackDocuments encodes the documents at the start of a list of changes, in the format of the
-// cluster level of s. It returns nil if there are none, or if they cannot be encoded or applied.
-// Any such error is reported later, when the decision is made.
+// PackDocuments encodes the documents at the start of a list of changes. It returns nil if there
+// are none, or if they cannot be encoded or applied to s. Any such error is reported later, when
+// the decision is made.
 func PackDocuments(s *policy.State, changes []policy.Change) *PackedDocuments {
-	p := &PackedDocuments{level: s.Level()}
+	p := &PackedDocuments{}
 	if o := leadingRequestWithDocuments(changes); o != nil {
 		return p.packRequestDocuments(o.Documents)
 	}
@@ -52,7 +51,7 @@ func PackDocuments(s *policy.State, changes []policy.Change) *PackedDocuments {
 	}
 	p.changes = changes[:n:n]
 	var err error
-	if p.raw, err = PackItem(p.level, Item{Changes: p.changes}); err != nil {
+	if p.raw, err = PackItem(Item{Changes: p.changes}); err != nil {
 		return nil
 	}
 	it, err := readItem(p.raw)
@@ -69,7 +68,7 @@ func PackDocuments(s *policy.State, changes []policy.Change) *PackedDocuments {
 // packRequestDocuments encodes the documents of a pending request and decodes them again. It
 // returns p, or nil on error.
 func (p *PackedDocuments) packRequestDocuments(docs []inventory.Document) *PackedDocuments {
-	c := codec{level: p.level}
+	var c codec
 	var o raftv1.Order
 	var err error
 	p.raw, err = proto.MarshalOptions{Deterministic: true}.Marshal(&raftv1.Order{Documents: mapSlice(docs, c.packDocument)})
@@ -96,8 +95,7 @@ func leadingRequestWithDocuments(changes []policy.Change) *policy.PendingRequest
 
 // Fits returns ErrTooLarge if the compressed documents do not fit into one log entry.
 func (p *PackedDocuments) Fits() error {
-	limit, _ := EntryLimits(p.level)
-	return checkCompressedSize(p.raw, limit)
+	return checkCompressedSize(p.raw)
 }
 
 // Size returns the encoded size of the documents in bytes, or 0 if p is nil.
@@ -109,10 +107,9 @@ func (p *PackedDocuments) Size() int {
 }
 
 // Pack encodes an item like PackItem, and also returns a function that decodes the result. Encoding
-// and decoding reuse the cached documents if the item begins with them and the cluster level is the
-// same. The receiver may be nil.
-func (p *PackedDocuments) Pack(level policy.Level, it Item) (raw []byte, read func() (Item, error), err error) {
-	if p != nil && p.level == level {
+// and decoding reuse the cached documents if the item begins with them. The receiver may be nil.
+func (p *PackedDocuments) Pack(it Item) (raw []byte, read func() (Item, error), err error) {
+	if p != nil {
 		if o := leadingRequestWithDocuments(it.Changes); o != nil && slices.Equal(o.Documents, p.requestDocs) {
 			return p.packItemWithRequest(it, *o)
 		}
@@ -120,7 +117,7 @@ func (p *PackedDocuments) Pack(level policy.Level, it Item) (raw []byte, read fu
 			return p.packItemWithChanges(it, it.Changes[n:])
 		}
 	}
-	raw, err = PackItem(level, it)
+	raw, err = PackItem(it)
 	return raw, func() (Item, error) { return readItem(raw) }, err
 }
 
@@ -128,11 +125,11 @@ func (p *PackedDocuments) Pack(level policy.Level, it Item) (raw []byte, read fu
 // argument more. It relies on the fact that concatenated protobuf messages decode as one merged
 // message.
 func (p *PackedDocuments) packItemWithChanges(it Item, more []policy.Change) (raw []byte, read func() (Item, error), err error) {
-	head, err := PackItem(p.level, Item{By: it.By, Reason: it.Reason, RequestID: it.RequestID})
+	head, err := PackItem(Item{By: it.By, Reason: it.Reason, RequestID: it.RequestID})
 	if err != nil {
 		return nil, nil, err
 	}
-	tail, err := PackItem(p.level, Item{Changes: more})
+	tail, err := PackItem(Item{Changes: more})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -151,7 +148,7 @@ func (p *PackedDocuments) packItemWithChanges(it Item, more []policy.Change) (ra
 func (p *PackedDocuments) packItemWithRequest(it Item, o policy.PendingRequest) (raw []byte, read func() (Item, error), err error) {
 	o.Documents = nil
 	it.Changes = slices.Concat([]policy.Change{&policy.PutOrder{Order: o}}, it.Changes[1:])
-	rest, err := PackItem(p.level, it)
+	rest, err := PackItem(it)
 	if err != nil {
 		return nil, nil, err
 	}

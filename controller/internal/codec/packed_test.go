@@ -39,13 +39,12 @@ func TestPrepackedDocumentsDecodeIdentically(t *testing.T) {
 		{"nothing", changes, nil, false},
 		{"the first changes", changes, PackDocuments(s, changes), true},
 		{"other changes", changes, PackDocuments(s, changes[1:]), false},
-		{"changes for another level", changes, PackDocuments(policy.NewState(), changes), false},
 		{"an order", order, PackDocuments(s, order), true},
 		{"an order with other documents", order, PackDocuments(s, []policy.Change{&policy.PutOrder{Order: policy.PendingRequest{Documents: docs[1:]}}}), false},
 		{"an order with prepacked changes", order, PackDocuments(s, changes), false},
 	} {
 		it := Item{By: operator, Reason: "test", RequestID: "r", Changes: append(slices.Clone(row.changes), &policy.PutLease{})}
-		plain, err := PackItem(s.Level(), it)
+		plain, err := PackItem(it)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -53,7 +52,7 @@ func TestPrepackedDocumentsDecodeIdentically(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		raw, read, err := row.packed.Pack(s.Level(), it)
+		raw, read, err := row.packed.Pack(it)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -65,7 +64,7 @@ func TestPrepackedDocumentsDecodeIdentically(t *testing.T) {
 		}
 		if row.packed != nil {
 			clear(row.packed.raw) // if Pack uses these bytes, its output now changes
-			again, _, err := row.packed.Pack(s.Level(), it)
+			again, _, err := row.packed.Pack(it)
 			if used := err != nil || !bytes.Equal(again, raw); used != row.used {
 				t.Errorf("%s: prepacked documents used = %v, want %v", row.name, used, row.used)
 			}

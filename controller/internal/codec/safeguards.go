@@ -9,24 +9,8 @@ import (
 // This file converts the safeguards that limit policies and detectors, and the freezes and
 // quarantines that suspend them.
 
-func packWidths(w inventory.Widths) *raftv1.Widths {
-	if w == (inventory.Widths{}) {
-		return nil
-	}
-	return &raftv1.Widths{Ipv4: uint32(w.IPv4), Ipv6: uint32(w.IPv6)}
-}
-
 func (c *codec) unpackWidths(w *raftv1.Widths) inventory.Widths {
 	return inventory.Widths{IPv4: convertInt[uint8](c, w.GetIpv4()), IPv6: convertInt[uint8](c, w.GetIpv6())}
-}
-
-func packWidestByAction(w *inventory.WidestByAction) *raftv1.WidestByAction {
-	if *w == (inventory.WidestByAction{}) {
-		return nil
-	}
-	return &raftv1.WidestByAction{
-		Discard: packWidths(w.Discard), Rate: packWidths(w.Rate), Redirect: packWidths(w.Redirect), Rtbh: packWidths(w.RTBH), Mark: packWidths(w.Mark),
-	}
 }
 
 func (c *codec) unpackWidestByAction(w *raftv1.WidestByAction) inventory.WidestByAction {
@@ -35,24 +19,8 @@ func (c *codec) unpackWidestByAction(w *raftv1.WidestByAction) inventory.WidestB
 	}
 }
 
-func packConfidence(f *inventory.ConfidenceByAction) *raftv1.ConfidenceByAction {
-	if *f == (inventory.ConfidenceByAction{}) {
-		return nil
-	}
-	return &raftv1.ConfidenceByAction{Discard: f.Discard, Rate: f.Rate, Redirect: f.Redirect, Rtbh: f.RTBH, Mark: f.Mark}
-}
-
 func unpackConfidence(f *raftv1.ConfidenceByAction) inventory.ConfidenceByAction {
 	return inventory.ConfidenceByAction{Discard: f.GetDiscard(), Rate: f.GetRate(), Redirect: f.GetRedirect(), RTBH: f.GetRtbh(), Mark: f.GetMark()}
-}
-
-func packThresholds(q *inventory.QuarantineThresholds) *raftv1.QuarantineThresholds {
-	if *q == (inventory.QuarantineThresholds{}) {
-		return nil
-	}
-	return &raftv1.QuarantineThresholds{
-		WrongTargets: int64(q.WrongTargets), SeqConflicts: int64(q.SeqConflicts), TooFastMinutes: int64(q.TooFastMinutes), Duration: packDuration(q.Duration),
-	}
 }
 
 func (c *codec) unpackThresholds(q *raftv1.QuarantineThresholds) inventory.QuarantineThresholds {

@@ -25,15 +25,6 @@ func (c *codec) unpackService(v *raftv1.Service) attack.Service {
 	}
 }
 
-// packAggregate converts a policy's aggregation settings to their protobuf form. It returns nil for
-// the zero value.
-func packAggregate(a inventory.Aggregate) *raftv1.Aggregate {
-	if a == (inventory.Aggregate{}) {
-		return nil
-	}
-	return &raftv1.Aggregate{MinTargets: int64(a.MinTargets), MinShare: a.MinShare, WidestIpv4: uint32(a.WidestIPv4), WidestIpv6: uint32(a.WidestIPv6)}
-}
-
 func (c *codec) unpackAggregate(a *raftv1.Aggregate) inventory.Aggregate {
 	return inventory.Aggregate{
 		MinTargets: convertInt[int](c, a.GetMinTargets()), MinShare: a.GetMinShare(),

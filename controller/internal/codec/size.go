@@ -18,12 +18,11 @@ func (n *countingWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// Fits returns ErrTooLarge if the changes do not fit into one log entry at the given cluster level.
-// It compresses them as a stream and stops as soon as they clearly exceed the limit. If the size is
-// close to the limit, it compresses them again in the same way as the entry. It ignores other
-// errors, which surface when the entry is encoded.
-func Fits(level policy.Level, changes []policy.Change) error {
-	maxCompressed, maxUncompressed := EntryLimits(level)
+// Fits returns ErrTooLarge if the changes do not fit into one log entry. It compresses them as a
+// stream and stops as soon as they clearly exceed the limit. If the size is close to the limit, it
+// compresses them again in the same way as the entry. It ignores other errors, which surface when
+// the entry is encoded.
+func Fits(changes []policy.Change) error {
 	var compressed countingWriter
 	z, err := zstd.NewWriter(&compressed, compressionOptions()...)
 	if err != nil {
@@ -38,7 +37,7 @@ func Fits(level policy.Level, changes []policy.Change) error {
 		var g errgroup.Group
 		for i, part := range several {
 			g.Go(func() (err error) {
-				packed[i], err = PackItem(level, Item{Changes: part})
+				packed[i], err = PackItem(Item{Changes: part})
 				return err
 			})
 		}
@@ -49,31 +48,31 @@ func Fits(level policy.Level, changes []policy.Change) error {
 			raw = append(raw, b...)
 			_, _ = z.Write(b)
 			switch {
-			case len(raw) > maxUncompressed:
-				return &tooLargeError{len(raw), maxUncompressed, maxBody, "uncompressed"}
-			case int(compressed) > maxCompressed+maxCompressed/20:
-				return &tooLargeError{int(compressed), maxCompressed, MaxEntry, "compressed"}
+			case len(raw) > maxBody:
+				return &tooLargeError{len(raw), maxBody, "uncompressed"}
+			case int(compressed) > MaxEntry+MaxEntry/20:
+				return &tooLargeError{int(compressed), MaxEntry, "compressed"}
 			}
 		}
 	}
-	if int(compressed) < maxCompressed-maxCompressed/20 {
+	if int(compressed) < MaxEntry-MaxEntry/20 {
 		return nil
 	}
-	return checkCompressedSize(raw, maxCompressed)
+	return checkCompressedSize(raw)
 }
 
-// checkCompressedSize returns ErrTooLarge if raw exceeds limit bytes after compression. It uses its
+// checkCompressedSize returns ErrTooLarge if raw exceeds MaxEntry after compression. It uses its
 // own compressor, because the node's Packer compresses one entry at a time and would delay signals.
-func checkCompressedSize(raw []byte, limit int) error {
-	if len(raw) <= limit {
+func checkCompressedSize(raw []byte) error {
+	if len(raw) <= MaxEntry {
 		return nil
 	}
 	own, err := NewPacker()
 	if err != nil {
 		return nil
 	}
-	if n := len(own.enc.EncodeAll(raw, nil)); n > limit { // The whole entry would be even larger.
-		return &tooLargeError{n, limit, MaxEntry, "compressed"}
+	if n := len(own.enc.EncodeAll(raw, nil)); n > MaxEntry { // The whole entry would be even larger.
+		return &tooLargeError{n, MaxEntry, "compressed"}
 	}
 	return nil
 }

@@ -69,7 +69,7 @@ func WriteSnapshot(out io.Writer, s *policy.State, pause func()) error {
 		return err
 	}
 	for r := range s.Records() {
-		c := codec{level: s.Level()}
+		var c codec
 		rec := c.packRecord(r)
 		if c.err != nil {
 			return c.err

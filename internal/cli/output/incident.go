@@ -40,8 +40,6 @@ func (p *Printer) printIncidents(all []*pb.Incident) {
 func (p *Printer) printPastAttacks(r *pb.ListAttacksResponse) {
 	if len(r.GetIncidents()) > 0 {
 		p.printIncidents(r.GetIncidents())
-	} else {
-		p.printEndedAttacks(r.GetRecorded())
 	}
 	p.warnHistoryGaps(r.GetMissing())
 }

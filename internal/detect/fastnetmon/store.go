@@ -1,7 +1,6 @@
 package fastnetmon
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -11,7 +10,6 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -132,7 +130,7 @@ func readVictimState(path string, victim netip.Addr) (victimState, error) {
 	if err := d.Decode(&got); err != nil {
 		return m, fmt.Errorf("cannot read %q: %w", path, err)
 	}
-	if d.More() {
+	if d.More() { // Earlier versions wrote a reduced state before the full one.
 		got = victimState{}
 		if err := d.Decode(&got); err != nil {
 			return m, fmt.Errorf("cannot read %q: %w", path, err)
@@ -159,32 +157,14 @@ func (e *lockedState) save() error {
 	}
 	e.Active = e.Active[max(len(e.Active)-maxAttacks, 0):]
 	e.Ending = e.Ending[max(len(e.Ending)-maxAttacks, 0):]
-	var file bytes.Buffer
-	lines := json.NewEncoder(&file)
-	err := errors.Join(lines.Encode(e.forOlderVersions()), lines.Encode(e.victimState))
+	text, err := json.Marshal(e.victimState)
 	if err == nil {
-		err = atomicfile.Write(e.path, file.Bytes())
+		err = atomicfile.Write(e.path, text)
 	}
 	if err != nil {
 		return fmt.Errorf("cannot save the attack state: %w", err)
 	}
 	return nil
-}
-
-// forOlderVersions returns the state in the format of older tidegate versions, which support one
-// attack per victim. The first active attack is stored in the field Current. The others are added
-// to the field Ending, so that an older version ends them on its next call and none outlives the
-// unban.
-func (m *victimState) forOlderVersions() victimState {
-	old := victimState{Victim: m.Victim, Ending: slices.Clone(m.Ending)}
-	for i, a := range m.Active {
-		if i == 0 {
-			old.Current = &Attack{ID: a.ID, Seq: a.Seq}
-		} else {
-			old.Ending = append(old.Ending, Attack{ID: a.ID, Seq: a.Seq + 1})
-		}
-	}
-	return old
 }
 
 // close releases the lock.

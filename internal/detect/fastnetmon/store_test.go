@@ -1,8 +1,6 @@
 package fastnetmon
 
 import (
-	"bytes"
-	"encoding/json"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -11,19 +9,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestStateSurvivesDowngrade checks that an older version, which decodes one JSON value and rejects
-// unknown fields, can read a state file. It also checks that this version reads both its own format
-// and the full state as a single JSON value, which another earlier version writes.
-func TestStateSurvivesDowngrade(t *testing.T) {
-	type oldAttack struct {
-		ID  string
-		Seq uint64
-	}
-	type oldMemory struct {
-		Victim  string
-		Current *oldAttack
-		Ending  []oldAttack
-	}
+// TestStateOfEveryFormatIsRead checks that the full state is read both alone and after the reduced
+// state that earlier versions wrote before it.
+func TestStateOfEveryFormatIsRead(t *testing.T) {
 	victim := netip.MustParseAddr("203.0.113.10")
 	e := &lockedState{path: filepath.Join(t.TempDir(), "state.json"), victimState: victimState{
 		Victim: victim,
@@ -37,25 +25,8 @@ func TestStateSurvivesDowngrade(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var old oldMemory
-	d := json.NewDecoder(bytes.NewReader(text))
-	d.DisallowUnknownFields()
-	if err := d.Decode(&old); err != nil {
-		t.Fatal(err)
-	}
-	// The older version supports one current attack. It must see the second one as ending, with the
-	// next sequence number, so that it sends an end signal for it.
-	want := oldMemory{victim.String(), &oldAttack{"dns", 2}, []oldAttack{{"over", 9}, {"gre", 6}}}
-	if diff := cmp.Diff(want, old); diff != "" {
-		t.Errorf("state as an older version reads it (-want +got):\n%s", diff)
-	}
-
-	asOfLevel4, err := json.Marshal(e.victimState)
-	if err != nil {
-		t.Fatal(err)
-	}
-	// The key "de3fddbd" names the commit whose version writes the full state as one JSON value.
-	for name, text := range map[string][]byte{"this version": text, "de3fddbd": asOfLevel4} {
+	const reduced = `{"Victim":"203.0.113.10","Current":{"ID":"dns","Seq":2},"Ending":[{"ID":"over","Seq":9},{"ID":"gre","Seq":6}]}` + "\n"
+	for name, text := range map[string][]byte{"this version": text, "c57adb1d": append([]byte(reduced), text...)} {
 		if err := os.WriteFile(e.path, text, stateFileMode); err != nil {
 			t.Fatal(err)
 		}

@@ -1,7 +1,5 @@
 package lifecycle
 
-import "math"
-
 // Event is an input of the state machine. The types in this file are all of its implementations.
 type Event interface {
 	// apply changes the copy of the state that Next returns. Next then updates the phase of a
@@ -145,15 +143,6 @@ type Amended struct{}
 
 func (Amended) apply(s *State) Action {
 	s.nextReportIn = 0
-	return None
-}
-
-// Muted means that the cluster's older nodes would misinterpret the signal. The signal is not
-// reported again until it changes.
-type Muted struct{}
-
-func (Muted) apply(s *State) Action {
-	s.nextReportIn = math.Inf(1)
 	return None
 }
 

@@ -54,7 +54,6 @@ func TestEachEventYieldsExpectedPhaseAndAction(t *testing.T) {
 		{"listed: a rule is derived after a refusal", after(listed, quiet(1, Unmitigated)), newRules, Refused, ResetMeters},
 		{"listed: replaced", listed, Replaced, Ended, End},
 		{"listed: faulty", listed, Faulty, Ended, End},
-		{"listed: muted", after(listed, Muted{}), quiet(20, Unanswered), Listed, None},
 
 		{"requested: no response", requested, flood(1, Unanswered), Requested, Report},
 		{"requested: accepted", requested, flood(1, Mitigated), Settling, Report},

@@ -55,12 +55,9 @@ func proposalAdvice(s *policy.State) []*pb.Advice {
 			names = append(names, p.Name)
 		}
 	}
-	fix := "Apply default-proposal from tidegate policy defaults"
-	if s.Level() < policy.LevelOutcome {
-		fix += " after running tidegate cluster finalize"
-	}
 	return collectorhealth.NewAdvice("no_proposal_policy", names,
-		"None of the policies (%s) has require: proposal, so a flood that resembles legitimate traffic may get no rule. %s.", fix)
+		"None of the policies (%s) has require: proposal, so a flood that resembles legitimate traffic may get no rule. "+
+			"Apply default-proposal from tidegate policy defaults.")
 }
 
 // These are the confidences that the built-in detector reports. The first applies to unwanted
@@ -75,8 +72,7 @@ const (
 // confidence that a detector reports for harmful floods.
 func confidenceAdvice(s *policy.State, detectors []string) (out []*pb.Advice) {
 	if len(detectors) == 0 {
-		// Collectors from before cluster level 5 do not report their status, so assume one fully
-		// trusted detector.
+		// No collector has reported yet, so assume one fully trusted detector.
 		detectors = []string{""}
 	}
 	for _, detector := range detectors {

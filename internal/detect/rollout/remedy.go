@@ -19,12 +19,9 @@ func mergeRulesAdvice(s *policy.State) []*pb.Advice {
 			names = append(names, u.Name)
 		}
 	}
-	fix := "Add merge_rules: true to their documents"
-	if s.Level() < policy.LevelNetwork {
-		fix += " after running tidegate cluster finalize"
-	}
 	return collectorhealth.NewAdvice("no_merge_rules", names,
-		"Upstreams that get one rule per victim: %s. A flood on many customers, or one that keeps moving, can exceed their quota. %s.", fix)
+		"Upstreams that get one rule per victim: %s. A flood on many customers, or one that keeps moving, can exceed their quota. "+
+			"Add merge_rules: true to their documents.")
 }
 
 // unprotectedCircuitAdvice lists the transit circuits that tidegate cannot free by itself.

@@ -108,7 +108,7 @@ func NewRefiner(deps Deps, decide Decider) *Refiner {
 }
 
 func (r *Refiner) isEnabled() bool {
-	return r.deps.Leads() && r.deps.State().Level() >= policy.LevelDefence
+	return r.deps.Leads()
 }
 
 // isRefinable reports whether s is a valid start or update signal whose detector has not analysed

@@ -219,9 +219,6 @@ func (r *Refiner) newAnalysisJob(v *victimAnalysis, start time.Time) *job {
 		about.Proposed = before.proposals
 		about.Without = slices.Concat(about.Without, v.distrusted)
 		result, err = v.session.Derive(ctx, about, start)
-		if err == nil && state.Level() < policy.LevelOutcome {
-			result.ProposalsToSignatures()
-		}
 		return err
 	}
 	return &job{query, func(err error, now time.Time) {

@@ -48,7 +48,7 @@ func runRefinerTest(t *testing.T, first, then []sim.Stream, test func(*refinerFi
 		w := &refinerFixture{Cluster: apitest.NewCluster(start, controller.Member{ID: "n1"}), t: t, incidents: incident.New(incident.Config{}), signal: attack.Signal{
 			Source: "fnm", AttackID: "a", Seq: 1, Kind: attack.SignalStart, Vector: "udp_flood", Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.9/32")},
 		}}
-		if err := w.Put(&policy.PutLevel{Level: policy.LevelDefence}); err != nil {
+		if err := w.Put(&policy.PutLevel{Level: policy.LevelMax}); err != nil {
 			t.Fatal(err)
 		}
 		w.write(&decide.ApplyRequest{Documents: []inventory.Document{
@@ -184,7 +184,10 @@ func TestRefinerFollowsVectorShift(t *testing.T) {
 func TestRefinerDoesNotRestartEndedMitigation(t *testing.T) {
 	for name, end := range map[string]func(*refinerFixture){
 		"by the detector": func(w *refinerFixture) { w.signal.Kind = attack.SignalEnd; w.report() },
-		"by an operator":  func(w *refinerFixture) { w.write(&decide.WithdrawRequest{ID: 1}) },
+		"by an operator": func(w *refinerFixture) {
+			w.Advance(time.Second) // The withdrawal is later than the detector's last report.
+			w.write(&decide.WithdrawRequest{ID: 1})
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runRefinerTest(t, reflection(), resets(), func(w *refinerFixture) {
@@ -298,19 +301,13 @@ func TestRefinerKeepsDetectorsOwnAnalysis(t *testing.T) {
 	})
 }
 
-// TestFewSourceFloodIsMitigatedAtEachClusterLevel checks that the policy for clean signatures
-// mitigates a flood from a few sources at every cluster level, whether or not the level supports
-// the rate limit that such a flood gets.
-func TestFewSourceFloodIsMitigatedAtEachClusterLevel(t *testing.T) {
+// TestFewSourceFloodIsMitigated checks that the policy for clean signatures mitigates a flood from a
+// few sources.
+func TestFewSourceFloodIsMitigated(t *testing.T) {
 	flood := []sim.Stream{threeSourceFlood()}
-	for level := policy.LevelDefence; level <= policy.LevelMax; level++ {
-		runRefinerTest(t, flood, flood, func(w *refinerFixture) {
-			if level > w.State().Level() {
-				w.write(&decide.FinalizeRequest{Level: level})
-			}
-			w.report()
-			w.advance(8)
-			w.checkActivePolicy("signature", flood...)
-		})
-	}
+	runRefinerTest(t, flood, flood, func(w *refinerFixture) {
+		w.report()
+		w.advance(8)
+		w.checkActivePolicy("signature", flood...)
+	})
 }

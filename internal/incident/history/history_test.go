@@ -557,9 +557,9 @@ func TestDamagedFileIsKeptForADayAfterDiscovery(t *testing.T) {
 	}
 }
 
-// TestCircuitIncidentsAreListedAndServedOnlyOnRequest checks that callers that do not know the
-// incidents of circuits, such as reports and older nodes, never get one.
-func TestCircuitIncidentsAreListedAndServedOnlyOnRequest(t *testing.T) {
+// TestCircuitIncidentsAreListedOnlyOnRequest checks that callers that do not know the
+// incidents of circuits, such as reports, never get one, and that they are replicated.
+func TestCircuitIncidentsAreListedOnlyOnRequest(t *testing.T) {
 	h := openHistory(t, t.TempDir(), today)
 	circuit := endedIncident(1, time.Hour)
 	circuit.Kind = pb.IncidentKind_INCIDENT_KIND_CIRCUIT
@@ -567,10 +567,6 @@ func TestCircuitIncidentsAreListedAndServedOnlyOnRequest(t *testing.T) {
 	must(t, h.storeEntries([]*pb.HistoryEntry{incident.NewHistoryEntry(circuit)}))
 	if got := h.List(Filter{}, 1); len(got) != 0 {
 		t.Errorf("List() without WithCircuits = %v, want nothing", got)
-	}
-	served, err := h.Serve(&pb.SyncHistoryRequest{})
-	if err != nil || len(served.GetEntries()) != 0 {
-		t.Errorf("Serve() for an older node = %v, %v; want no entries", served, err)
 	}
 	peer := openHistory(t, t.TempDir(), today)
 	pullAll(t, peer, h)

@@ -11,7 +11,6 @@ import (
 	bolt "go.etcd.io/bbolt"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidegate/tidegate/internal/incident"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -37,15 +36,7 @@ func (h *History) Serve(req *pb.SyncHistoryRequest) (*pb.SyncHistoryResponse, er
 			}
 			out.Cursor = bytes.Clone(cursor)
 			e := h.getEntry(tx, key, true)
-			if incident.IsCircuitIncident(e.GetIncident()) && !req.GetWithCircuits() {
-				continue // An older node would list it as an attack without a customer.
-			}
 			size += proto.Size(e)
-			if e.GetIncident() != nil && req.GetSince() == nil {
-				// An older node cannot consolidate incidents, and would show each version of an
-				// attack.
-				e = incident.NewHistoryEntry(incident.Consolidate(nil, e.GetIncident()))
-			}
 			if e != nil && !entryEndTime(e).Before(since) {
 				out.Entries = append(out.Entries, e)
 			}

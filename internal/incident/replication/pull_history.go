@@ -5,9 +5,6 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/tidegate/tidegate/internal/incident/history"
 	"github.com/tidegate/tidegate/internal/lib/sleep"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -20,9 +17,6 @@ const (
 	// minPullPause is the minimum pause after each pull of about 1 MiB. It limits copying to about
 	// 20 MiB/s from each member.
 	minPullPause = 50 * time.Millisecond
-	// unsupportedRetryDelay is the delay before retrying a member that rejects the call because it
-	// runs an older version.
-	unsupportedRetryDelay = time.Minute
 )
 
 // Replicate merges the histories of the other cluster members into h until ctx is done. It uses one
@@ -61,9 +55,7 @@ func pullFromPeer(ctx context.Context, peer *history.Peer, dial func() pb.Histor
 			return r, err
 		})
 		pause := pullInterval
-		if code := status.Code(err); code == codes.Unimplemented || code == codes.PermissionDenied {
-			pause = unsupportedRetryDelay
-		} else if more || received && err == nil {
+		if more || received && err == nil {
 			// Pull again soon, because the next request also confirms that the entries are stored.
 			pause = max(time.Since(began), minPullPause)
 		}

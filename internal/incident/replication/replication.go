@@ -109,7 +109,7 @@ func Send(ctx context.Context, send func(*pb.ShareTrafficRequest) error, request
 	}
 }
 
-// Decode adds the content of one message to u. It also accepts the messages of older leaders.
+// Decode adds the content of one message to u.
 func Decode(u *incident.Update, r *pb.ShareTrafficRequest) error {
 	if len(u.Attacks)+len(r.GetAttacks()) > incident.MaxAttacks {
 		return fmt.Errorf("cannot accept more than %d attacks", incident.MaxAttacks)
@@ -132,9 +132,6 @@ func Decode(u *incident.Update, r *pb.ShareTrafficRequest) error {
 		report, err := incident.SignalRecordFrom(in)
 		if err != nil {
 			return err
-		}
-		if u.Incidents == nil {
-			report.AddLegacyFacts()
 		}
 		u.Attacks = append(u.Attacks, report)
 	}

@@ -95,33 +95,3 @@ func TestSendPausesAfterEachFullMessage(t *testing.T) {
 		}
 	})
 }
-
-// TestDecodeInfersFactsFromOlderLeadersEncoding checks that Decode infers facts from the IDs and
-// texts in which an older leader encodes them. Similar IDs, and texts that a detector supplied,
-// must not set any.
-func TestDecodeInfersFactsFromOlderLeadersEncoding(t *testing.T) {
-	const omitted = policy.OmittedSignature + "7"
-	for name, row := range map[string]struct {
-		sent    *pb.Attack
-		facts   incident.Facts
-		omitted string
-	}{
-		"a collector": {
-			&pb.Attack{AttackId: "flows-2001:db8::1-1798677957-d475-rest", WhyCode: "observe_mode"},
-			incident.Facts{AllVectors: true, ObserveMode: true},
-			"",
-		},
-		"a similar ID":          {&pb.Attack{AttackId: "flows-a"}, incident.Facts{}, ""},
-		"a refined signal":      {&pb.Attack{Explanation: "Flow analysis: NTP"}, incident.Facts{Refined: true}, ""},
-		"an omitted signature":  {&pb.Attack{Why: "M1 discards; " + omitted}, incident.Facts{}, omitted},
-		"a detector's own text": {&pb.Attack{Why: "M1 discards [" + omitted + "]", Explanation: omitted}, incident.Facts{}, ""},
-	} {
-		var got incident.Update
-		if err := Decode(&got, &pb.ShareTrafficRequest{Attacks: []*pb.ReportedAttack{{Attack: row.sent}}}); err != nil {
-			t.Fatal(err)
-		}
-		if a := got.Attacks[0]; a.Facts != row.facts || a.Verdict.Omitted != row.omitted {
-			t.Errorf("%s: decoded facts %+v and Omitted %q, want %+v and %q", name, a.Facts, a.Verdict.Omitted, row.facts, row.omitted)
-		}
-	}
-}

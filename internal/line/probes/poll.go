@@ -4,8 +4,6 @@ import (
 	"context"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidegate/tidegate/internal/lib/sleep"
@@ -63,7 +61,7 @@ func Poll(ctx context.Context, d Detector, query func(context.Context, []string)
 			continue
 		}
 		answer, err := query(ctx, wanted[:min(len(wanted), MaxPolled)])
-		if status.Code(err) == codes.Unimplemented || (err == nil && !answer.GetEnabled()) {
+		if err == nil && !answer.GetEnabled() {
 			wait = pollIntervalWhileOff
 		}
 		d.SetProbes(probesFromResponse(answer))

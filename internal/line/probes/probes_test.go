@@ -371,7 +371,7 @@ func (*pollingDetector) WantsProbes() []string { return make([]string, 2*MaxPoll
 func (d *pollingDetector) SetProbes(map[string]congestion.Probes) { d.sets++ }
 
 // TestPollSlowsDownWhileProbesAreOff counts the polls in 9.1 s. Poll must run every 200 ms, even
-// without a leader, and every 5 s if probes are disabled or the cluster does not support them. Each
+// without a leader, and every 5 s if probes are disabled. Each
 // poll is limited to MaxPolled customers.
 func TestPollSlowsDownWhileProbesAreOff(t *testing.T) {
 	for _, tc := range []struct {
@@ -383,7 +383,6 @@ func TestPollSlowsDownWhileProbesAreOff(t *testing.T) {
 		{"enabled", &pb.PollProbesResponse{Enabled: true}, codes.OK, 45},
 		{"no leader", nil, codes.Unavailable, 45},
 		{"off", &pb.PollProbesResponse{}, codes.OK, 2},
-		{"an older cluster", nil, codes.Unimplemented, 2},
 	} {
 		faketime.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 9100*time.Millisecond)

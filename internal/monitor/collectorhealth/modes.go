@@ -100,7 +100,7 @@ func (j *evaluation) customerModesAt(c *evaluatedCollector) (live []inventory.Cu
 }
 
 func alwaysObserves(c *pb.Collector) bool {
-	return c.GetLocalMode() == AlwaysObserves || (c.GetLocalMode() == "" && c.GetObserve())
+	return c.GetLocalMode() == AlwaysObserves
 }
 
 // isCollectorReplaced reports whether c is down and a collector that is not down watches all of c's
@@ -112,15 +112,12 @@ func (j *evaluation) isCollectorReplaced(c *evaluatedCollector) bool {
 }
 
 // forcedObserveFunc returns a function that reports whether the local settings of c keep a customer
-// in observe mode. Older collectors do not report why they observe, so any customer that they
-// observe counts as forced.
+// in observe mode.
 func forcedObserveFunc(c *pb.Collector, views []*pb.CustomerDetection) func(customer string) bool {
-	older := c.GetLocalMode() == ""
 	byDefault := alwaysObserves(c)
 	exceptions := map[string]bool{}
 	for _, view := range views {
-		forced := view.GetObserveForced() || (older && view.GetObserve())
-		if forced != byDefault {
+		if view.GetObserveForced() != byDefault {
 			exceptions[view.GetCustomer()] = true
 		}
 	}
@@ -139,10 +136,6 @@ func (r *Registry) OverrideWarnings(customers []string) (out []*pb.Advice) {
 }
 
 func overrideAdvice(c *pb.Collector, customers []string) []*pb.Advice {
-	if c.GetLocalMode() == "" {
-		return NewAdvice("mode_overridden", customers, "Collector %[2]s still observes %[1]s, and its version is too old to report why. It switches to mode mitigate "+
-			"within 15 seconds, unless its --observe flag or its --detect-config file overrides that.", c.GetName())
-	}
 	return NewAdvice("mode_overridden", customers, "Mode mitigate has no effect for %s on collector %s, whose own settings override it. "+
 		"Add --until-live to its --observe flag, or remove observe from its --detect-config file, and restart it.", c.GetName())
 }

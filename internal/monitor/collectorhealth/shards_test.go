@@ -43,7 +43,7 @@ func TestShardsDoNotSubstituteForEachOther(t *testing.T) {
 	mustReport(t, r, shardCollector("one", 1))
 	wantSummary(t, r, Lost, "collector_down page", "shard_unserved page")
 	observer := healthyCollector("observer")
-	observer.Observe = true
+	observer.Observe, observer.LocalMode = true, AlwaysObserves
 	mustReport(t, r, observer)
 	wantSummary(t, r, Lost, "collector_down page", "shard_unserved page")
 	mustReport(t, r, shardCollector("spare", 2))

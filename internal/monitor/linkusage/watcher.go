@@ -181,9 +181,6 @@ func (w *Watcher) processDueDays(ctx context.Context, now time.Time) (bool, erro
 	if st.LinkCount() == 0 {
 		return false, nil
 	}
-	if st.Level() < policy.LevelRelease {
-		return false, errors.New("link usage is not recorded until the upgrade is finished: run tidegate cluster finalize")
-	}
 	linksUpToDate := w.network != nil && w.linkCount == st.LinkCount() && w.backfilled
 	if len(w.dueDays(st, now)) == 0 && linksUpToDate {
 		return false, nil
@@ -253,9 +250,6 @@ func (w *Watcher) processDay(ctx context.Context, n *network, of ledger.Day, now
 // backfill classifies past days for the links that were added after those days were recorded.
 func (w *Watcher) backfill(ctx context.Context, n *network, now time.Time) error {
 	st, today := w.deps.Cluster.State(), ledger.DayOf(now)
-	if st.Level() < policy.LevelDefence {
-		return nil
-	}
 	for of := today - maxCatchUpDays; of < today; of++ {
 		var added []netip.Prefix
 		for _, l := range n.links {
@@ -307,25 +301,11 @@ func finishedHours(d ledger.Day, now time.Time) uint32 {
 	return 1<<min(n, hoursOfDay) - 1
 }
 
-// buildReport classifies the links' use on one day. If the cluster level is below
-// policy.LevelDefence, it removes the values that older nodes do not understand.
+// buildReport classifies the links' use on one day.
 func (w *Watcher) buildReport(n *network, d *dayStats) ledger.Report {
 	st := w.deps.Cluster.State()
 	n.inferInterfaces(w.querier.votes, w.querier.history, d)
-	r := classifyDay(n, d, w.querier.history, func(l *link) linkHistory { return linkHistoryOf(st, l, d.day) })
-	if st.Level() < policy.LevelDefence {
-		for i := range r.Sending {
-			r.Sending[i].Basis = ""
-		}
-		for i := range r.Unknown {
-			u := &r.Unknown[i]
-			u.Why, _ = SplitReason(u.Why)
-			if u.Why == ledger.Receiving || u.Why == ledger.OverLimit {
-				u.Why = OneWay // Older nodes would derive a different stage from these reasons.
-			}
-		}
-	}
-	return r
+	return classifyDay(n, d, w.querier.history, func(l *link) linkHistory { return linkHistoryOf(st, l, d.day) })
 }
 
 // recordDay writes the report for a day to the ledger, if the day is complete or a link was seen

@@ -69,9 +69,9 @@ func (s *Sender) recordAttempt(l *customerMail, began time.Time, err error) stri
 
 // recordDelay records a failed attempt that will be retried. If the failure should be reported, it
 // queues an event for the history of each mitigation that does not have one yet.
-func (s *Sender) recordDelay(st *policy.State, l *customerMail, began time.Time, err error) {
+func (s *Sender) recordDelay(l *customerMail, began time.Time, err error) {
 	text := s.recordAttempt(l, began, err)
-	if text == "" || st.Level() < policy.LevelDefence {
+	if text == "" {
 		return
 	}
 	note := policy.Mailed{What: policy.EventMailDelayed, Text: text + "; retrying for a day"}

@@ -44,7 +44,7 @@ func (s *Sender) recordRuleDelivery(ctx context.Context) bool {
 		missing[m.ID] = unreached[m.ID].Why != ""
 		if !missing[m.ID] {
 			yes = append(yes, k)
-		} else if st.Level() >= policy.LevelDefence && !m.Has(policy.EventUnreached) {
+		} else if !m.Has(policy.EventUnreached) {
 			no = append(no, k)
 		}
 	}

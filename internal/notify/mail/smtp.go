@@ -32,7 +32,7 @@ func (s *Sender) sendBatch(ctx context.Context, st *policy.State, letters []*cus
 		s.token = nil
 		s.recordServerFailure(ctx, err)
 		for _, l := range letters {
-			s.recordDelay(st, l, began, err)
+			s.recordDelay(l, began, err)
 		}
 		return
 	}
@@ -65,7 +65,7 @@ func (s *Sender) sendBatch(ctx context.Context, st *policy.State, letters []*cus
 		refused, isRefusal := errors.AsType[*mail.SendError](err)
 		switch {
 		case err == nil || isRefusal && refused.ErrorCode() == 0: // The connection was lost.
-			s.recordDelay(st, l, began, err)
+			s.recordDelay(l, began, err)
 			s.mailBackoffs[l.id] = s.mailBackoffs[l.id].next(time.Now(), err)
 			s.recordServerFailure(ctx, err)
 			return
@@ -73,7 +73,7 @@ func (s *Sender) sendBatch(ctx context.Context, st *policy.State, letters []*cus
 			s.recordAttempt(l, began, err)
 			s.unrecorded = append(s.unrecorded, l.failedOutcome(smtpErrorText(err)))
 		default:
-			s.recordDelay(st, l, began, err)
+			s.recordDelay(l, began, err)
 			if s.mailBackoffs[l.id].err == nil {
 				s.deps.Logger.Warn("mail server did not accept an email to a customer", "customer", l.customer.ID, "to", l.to, "error", smtpErrorText(err))
 			}

@@ -25,21 +25,6 @@ func (r *Suggestion) SignalSignatures() (out []attack.Signature) {
 	return out
 }
 
-// ProposalsToSignatures adapts the suggestion to a cluster that does not support proposals yet. The
-// matches of a rate limit that spares the baseline become signatures, so that the flood is still
-// mitigated. Other proposals are dropped.
-func (r *Suggestion) ProposalsToSignatures() {
-	for _, p := range r.Proposals {
-		if r.Verdict == signature.Inseparable && p.Separable && len(p.Matches) <= attack.MaxSignatures {
-			r.Verdict = signature.Separable
-			for _, m := range p.Matches {
-				r.Signatures = append(r.Signatures, signature.Signature{Match: m, ServiceShare: p.ServiceShare})
-			}
-		}
-	}
-	r.Proposals = nil
-}
-
 // Proto converts the suggestion to its API message, including the commands that start its rules.
 func (r *Suggestion) Proto(targets []netip.Prefix) *pb.Suggestion {
 	out := &pb.Suggestion{

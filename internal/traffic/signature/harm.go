@@ -95,13 +95,12 @@ func (d *derivation) isUnexpectedFlowless(t *trafficTraits) bool {
 }
 
 // isUnexpectedImitation reports whether the traffic comes from unfamiliar bots that only imitate
-// TCP, and no measurement shows room for it. That takes fewer samples than a proof of spoofing. It
-// returns false if the cluster has no rate limits, because this evidence justifies no discard.
+// TCP, and no measurement shows room for it. That takes fewer samples than a proof of spoofing.
 func (d *derivation) isUnexpectedImitation(t *trafficTraits) bool {
 	provesImitation := t.botsImitateTCP && t.sampled*t.excess.MeanLength() >= minPushSampleOctets
 	mayBeExpected := t.familiar || d.Learning
 	hasRoom := d.PortHasRoom || d.Assessment.IsMeasuredAs(congestion.Clear)
-	return provesImitation && !mayBeExpected && !hasRoom && !d.NoLimits
+	return provesImitation && !mayBeExpected && !hasRoom
 }
 
 // isBlamedForHarm reports whether the assessment of the customer's line attributes harm to the new

@@ -302,10 +302,6 @@ func (d *derivation) chooseAction(s *matchSearch, t *trafficTraits, h harmLevel)
 	matches := s.flowSpecMatches()
 	mayBeKnown := d.Learning || t.familiar
 	expendable := !mayBeKnown && !slices.ContainsFunc(matches, d.overlapsDemoted) && d.baseline.sparesConnections(matches)
-	recurringTCP := t.recurring && t.tcp
-	if d.NoLimits && expendable && !recurringTCP {
-		return actionDiscard
-	}
 	unseenServices := d.baseline.sparse && !s.isNarrow()
 	return actionFor(h, t.senders, expendable && !unseenServices)
 }

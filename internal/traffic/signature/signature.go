@@ -90,9 +90,6 @@ type Input struct {
 	// Demoted holds the signatures that have harmed a service. Their traffic may be rate-limited,
 	// but not discarded.
 	Demoted []flowspec.Match
-	// NoLimits is true if the cluster cannot announce proposals. A flood then gets a discard that
-	// spares the baseline, or no rule.
-	NoLimits bool
 	// CostlyRefused is true if no policy accepts proposals that hit a service. A flood that can be
 	// separated from the baseline then gets a proposal of its own, so that its limit is not refused
 	// together with that of another flood.

@@ -117,13 +117,11 @@ func TestImitationOnQuietHostIsLimitedAfterCollapse(t *testing.T) {
 	for name, tt := range map[string]struct {
 		health      signature.Health
 		portHasRoom bool
-		noLimits    bool
 		want        bool
 	}{
-		"collapse":                {health: signature.Collapsed, want: true},
-		"no proven drop":          {health: signature.Pending},
-		"the port has room":       {health: signature.Collapsed, portHasRoom: true},
-		"cluster without a limit": {health: signature.Collapsed, noLimits: true},
+		"collapse":          {health: signature.Collapsed, want: true},
+		"no proven drop":    {health: signature.Pending},
+		"the port has room": {health: signature.Collapsed, portHasRoom: true},
 	} {
 		in := input(0, bots)
 		in.Baseline.Samples = nil
@@ -136,7 +134,6 @@ func TestImitationOnQuietHostIsLimitedAfterCollapse(t *testing.T) {
 		in.Assessment.Surged = true
 		in.Health = tt.health
 		in.PortHasRoom = tt.portHasRoom
-		in.NoLimits = tt.noLimits
 		r := signature.Derive(in)
 		if got := r.Verdict == signature.Inseparable || r.Verdict == signature.Separable; got != tt.want {
 			t.Errorf("%s: Derive() = %s (%s), want a rule: %t", name, r.Verdict, r.Explanation, tt.want)

@@ -63,21 +63,3 @@ func confidenceThresholds(p *inventory.Policy) []float64 {
 	}
 	return thresholds
 }
-
-// markLegacyConfidence returns the changes that keep existing confidence thresholds effective when
-// the cluster level is raised from 4 to policy.LevelIncident or higher. Level 4 was the first with
-// a built-in detector, which then reported higher confidences.
-func markLegacyConfidence(s *policy.State, level policy.Level) (marks []policy.Change) {
-	if s.Level() != policy.LevelDefence || level < policy.LevelIncident {
-		return nil
-	}
-	refs := AboveFloodConfidence(s, "")
-	for detector := range s.Documents(inventory.KindDetector) {
-		refs = append(refs, AboveFloodConfidence(s, detector.Ref().Name)...)
-	}
-	slices.SortFunc(refs, inventory.CompareRefs)
-	for _, ref := range slices.Compact(refs) {
-		marks = append(marks, &policy.PutLegacyConfidence{Document: ref})
-	}
-	return marks
-}
