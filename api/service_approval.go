@@ -60,7 +60,7 @@ func mitigationApprovalProto(m *policy.Mitigation) *pb.Approval {
 		By:  string(m.Awaits.By), At: convert.TimeProto(m.Awaits.At), Until: convert.TimeProto(m.Awaits.Until),
 	}
 	if m.Awaits.Kind == policy.AskStart {
-		// The web pages of every version parse this format; see desk/legacy_text.go.
+		// The web pages of every version parse this format; see desk/stored_text.go.
 		out.What = m.Action.String() + " for " + strings.Join(convert.PrefixText(m.Targets[:min(len(m.Targets), maxListedNames)]), ", ") + ": " + out.GetWhat()
 		out.Reason = format.RoundRatesUnlessQuoted(string(m.By), m.Reason.Text)
 	}
