@@ -12,11 +12,13 @@ GO ?= go
 # The product is a static binary. The linters and tests use the same setting, so that nothing is
 # compiled twice. Only the race detector needs cgo, and its step enables it.
 export CGO_ENABLED := 0
-# With -trimpath, clones and the earlier builds of integration/compat share one build cache. Debug
+# With -trimpath, clones and the old build of integration/upgrade share one build cache. Debug
 # information is omitted because it slows the build, and stack traces and profiles do not need it.
 # To use a debugger, set GOFLAGS=-gcflags=all=-N.
 NO_DEBUG := $(if $(findstring -gcflags,$(GOFLAGS)),,-gcflags=all=-dwarf=false -ldflags=-w)
 export GOFLAGS := $(sort $(GOFLAGS) $(NO_DEBUG) -trimpath)
+# The commit with which the .proto files must stay compatible.
+LAST_RELEASE := c57adb1d
 # The time for which each fuzz target runs.
 FUZZTIME ?= 10s
 # The duration of `make soak`, and the seed of its first cluster. An empty seed selects a new one.
@@ -258,10 +260,8 @@ lint-proto: $(TOOLS)/buf
 	$(TOOLS)/buf lint
 	$(TOOLS)/buf format --diff --exit-code
 	@mkdir -p bin
-	for commit in ace80b3 ba5567d7 de3fddbd df2c70f9 3952a20a 265e2f47; do \
-	  git archive -o bin/$$commit.tar $$commit proto buf.yaml || { echo "this needs commit $$commit: git fetch --unshallow" >&2; exit 1; }; \
-	  $(TOOLS)/buf breaking --against bin/$$commit.tar || exit; \
-	done
+	git archive -o bin/release.tar $(LAST_RELEASE) proto buf.yaml || { echo "this needs commit $(LAST_RELEASE): git fetch --unshallow" >&2; exit 1; }
+	$(TOOLS)/buf breaking --against bin/release.tar
 
 # Compares the committed code with freshly generated code, to find changed, missing and obsolete
 # files.

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/tidegate/tidegate/integration/upgrade"
 )
 
 // repositoryURL is the prefix with which alerts and the packaged manual link to a file of the
@@ -21,12 +23,11 @@ func TestLinksToDocs(t *testing.T) {
 	checkLinks(t, gitGrep(t, "--untracked", "docs/"))
 }
 
-// TestLinksOfEarlierBuildsStillResolve checks that the manual's URLs in earlier commits are still
-// valid. Installed alert rules and sent emails contain them.
-func TestLinksOfEarlierBuildsStillResolve(t *testing.T) {
+// TestLinksOfLastReleaseResolve checks the links to the manual in the last release's alert rules
+// and emails, which stay installed or in mailboxes after an upgrade.
+func TestLinksOfLastReleaseResolve(t *testing.T) {
 	t.Parallel()
-	// The arguments after the pattern are the earlier commits that are searched.
-	checkLinks(t, gitGrep(t, repositoryURL+"docs/", "ba5567d7", "de3fddbd", "df2c70f9", "3952a20a", "265e2f47"))
+	checkLinks(t, gitGrep(t, "docs/", upgrade.Release, "--", "cmd/packaging/monitoring", "internal/notify", ":!*_test.go"))
 }
 
 // TestProgramDoesNotLinkToMainBranch checks that the program links to the manual of its own build,

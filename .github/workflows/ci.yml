@@ -28,7 +28,7 @@ jobs:
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
-          fetch-depth: 0 # The compatibility tests build earlier commits.
+          fetch-depth: 0 # The upgrade tests build the last release.
           persist-credentials: false
       - name: Let root use the runner's directory with Git
         run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
@@ -38,7 +38,7 @@ jobs:
       # There are no restore-keys, because nothing removes obsolete tools from a restored cache.
       - uses: actions/cache@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
         with:
-          key: ci-${{ steps.go.outputs.version }}-${{ hashFiles('go.sum', '.ci/tools.*', 'integration/compat/build.go') }}
+          key: ci-${{ steps.go.outputs.version }}-${{ hashFiles('go.sum', '.ci/tools.*', 'integration/upgrade/build.go') }}
           path: |
             ~/.cache/tidegate
             ~/.cache/go-build

@@ -324,13 +324,13 @@ func BenchmarkHashedSetDiffTo(b *testing.B) {
 // TestStatusFromOlderSpeakerIsDecoded checks that the status of an older speaker can still be
 // decoded, because a speaker keeps running while its controller is upgraded or downgraded. gob
 // matches fields by their Go names, so the names and types in wanted.Status must not change, but
-// fields may be added anywhere. Both files were written by commit ace80b3.
+// fields may be added anywhere. Both files were written by commit c57adb1d.
 func TestStatusFromOlderSpeakerIsDecoded(t *testing.T) {
-	sent, err := os.ReadFile("testdata/status-ace80b3.gob")
+	sent, err := os.ReadFile("testdata/status-c57adb1d.gob")
 	if err != nil {
 		t.Fatal(err)
 	}
-	text, err := os.ReadFile("testdata/status-ace80b3.json")
+	text, err := os.ReadFile("testdata/status-c57adb1d.json")
 	if err != nil {
 		t.Fatal(err)
 	}

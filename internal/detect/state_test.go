@@ -56,15 +56,17 @@ func TestLoadReadsBaselinesFromCommitDf2c70f9(t *testing.T) {
 	}
 }
 
-// TestLoadReadsBaselinesFromCommit265e2f47 checks that a detector resumes from the files that
-// 265e2f47 wrote while it ran (with packed samples) and when it stopped. Both files have the
+// TestLoadReadsBaselinesWithPackedSamples checks that a detector resumes from the files that 265e2f47
+// and c57adb1d wrote while they ran (with packed samples) and when they stopped. All files have the
 // baseline of sim.Office and a running reflection attack.
-func TestLoadReadsBaselinesFromCommit265e2f47(t *testing.T) {
+func TestLoadReadsBaselinesWithPackedSamples(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.CopyFS(dir, os.DirFS("testdata")); err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{"baselines-265e2f47-running", "baselines-265e2f47-stopped"} {
+	for _, name := range []string{
+		"baselines-265e2f47-running", "baselines-265e2f47-stopped", "baselines-c57adb1d-running", "baselines-c57adb1d-stopped",
+	} {
 		t.Run(name, func(t *testing.T) {
 			w := newSimulation(t, "{}")
 			restartFromFile(t, w, filepath.Join(dir, name))

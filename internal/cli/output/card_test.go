@@ -119,7 +119,7 @@ func cardGoldenCases() map[string]func(p *Printer) error {
 // the compatibility tests.
 func recordedIncidents(t *testing.T) []*pb.Incident {
 	t.Helper()
-	archives, err := filepath.Glob("../../../integration/compat/testdata/*/history.tgz")
+	archives, err := filepath.Glob("../../../integration/upgrade/testdata/*/history.tgz")
 	if err != nil || len(archives) == 0 {
 		t.Fatalf("found the histories %v and the error %v, want at least one history", archives, err)
 	}

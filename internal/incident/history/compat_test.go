@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -35,7 +36,7 @@ func openThreeNodeFixture(t *testing.T) []*History {
 // openFixture opens the histories of the named nodes in the history.tgz that a commit wrote.
 func openFixture(t *testing.T, commit string, names ...string) (nodes []*History) {
 	dir := t.TempDir()
-	archive := filepath.Join("../../../integration/compat/testdata", commit, "history.tgz")
+	archive := filepath.Join("../../../integration/upgrade/testdata", commit, "history.tgz")
 	must(t, exec.CommandContext(t.Context(), "tar", "-xzf", archive, "-C", dir).Run())
 	for _, name := range names {
 		nodes = append(nodes, openHistory(t, filepath.Join(dir, name), today))
@@ -46,8 +47,9 @@ func openFixture(t *testing.T, commit string, names ...string) (nodes []*History
 // TestStoredHistoryKeepsEveryField opens history files that older builds wrote. Their incidents
 // must equal those builds' API responses, and their entries must equal those builds' backups.
 func TestStoredHistoryKeepsEveryField(t *testing.T) {
-	// The history of 265e2f47 has one synthetic incident, which was saved with every field set.
-	for _, h := range append(openThreeNodeFixture(t), openFixture(t, "265e2f47", "n1")...) {
+	// The histories of 265e2f47 and c57adb1d each have one synthetic incident, which was saved with
+	// every field set.
+	for _, h := range slices.Concat(openThreeNodeFixture(t), openFixture(t, "265e2f47", "n1"), openFixture(t, "c57adb1d", "n1")) {
 		var want pb.ListIncidentsResponse
 		must(t, protojson.Unmarshal(readFile(t, h.cfg.Dir, "answers.json"), &want))
 		checkSameIncidents(t, want.GetIncidents(), allIncidents(h))

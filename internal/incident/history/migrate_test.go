@@ -26,7 +26,7 @@ func TestLegacyHistoryFilesAreMigratedDespiteDamagedLines(t *testing.T) {
 	dir := t.TempDir()
 	written := time.Date(2026, 12, 31, 8, 7, 0, 0, time.UTC)
 	for _, name := range []string{summariesFile, trafficFile} {
-		data, err := os.ReadFile(filepath.Join("../../../integration/compat/testdata/df2c70f9", name))
+		data, err := os.ReadFile(filepath.Join("../../../integration/upgrade/testdata/df2c70f9", name))
 		must(t, err)
 		path := filepath.Join(dir, name)
 		must(t, errors.Join(os.WriteFile(path, append([]byte("a damaged line\n"), data...), 0o600), os.Chtimes(path, written, written)))
@@ -69,7 +69,7 @@ func TestLegacyHistoryFilesAreMigratedDespiteDamagedLines(t *testing.T) {
 // details.
 func TestMigrationRecoversLostDetails(t *testing.T) {
 	dir := t.TempDir()
-	data := readFile(t, "../../../integration/compat/testdata/df2c70f9", summariesFile)
+	data := readFile(t, "../../../integration/upgrade/testdata/df2c70f9", summariesFile)
 	entries, _ := parseLegacySummaries(data)
 	want := entries[0].GetIncident()
 	h := openHistory(t, dir, today)
