@@ -29,7 +29,7 @@ const (
 	// match components of routers.
 	LevelOutcome Level = 5
 	// LevelIncident adds the records and fields for measured harm and incidents. They are listed in
-	// docs/upgrade-notes.md.
+	// docs/reference/formats.md.
 	LevelIncident Level = 6
 	// LevelLine adds the probe setting of customers.
 	LevelLine Level = 7
