@@ -88,6 +88,9 @@ func TestDefaultPoliciesCoverEveryVector(t *testing.T) {
 		for _, v := range p.GetVectors() {
 			hasPolicy[v] = true
 		}
+		if slices.ContainsFunc(p.GetLadder(), func(s *pb.Step) bool { return s.GetAction().GetDiscard() }) {
+			t.Errorf("policy %s escalates to a discard, want a rate limit as its last step", p.GetName())
+		}
 		if p.GetMode() == "observe" {
 			continue
 		}

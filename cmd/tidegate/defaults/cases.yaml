@@ -356,7 +356,6 @@
   expect:
     verdict: mitigated
     policy: default-reflection-of-wanted
-    step: 1
     rules:
       - dst 203.0.113.10/32 proto udp sport 53 => rate 25Mbps
       - dst 203.0.113.10/32 proto udp frag any:is-fragment => rate 25Mbps
@@ -366,7 +365,6 @@
   expect:
     verdict: mitigated
     policy: default-reflection-of-wanted
-    step: 1
     rules:
       - dst 2001:db8:a::10/128 proto udp sport 53 => rate 25Mbps
       - dst 2001:db8:a::10/128 proto udp frag any:is-fragment => rate 25Mbps
@@ -376,7 +374,6 @@
   expect:
     verdict: mitigated
     policy: default-reflection-of-wanted
-    step: 1
     rules:
       - dst 203.0.113.10/32 proto udp sport 123 => rate 25Mbps
       - dst 203.0.113.10/32 proto udp frag any:is-fragment => rate 25Mbps
@@ -386,7 +383,6 @@
   expect:
     verdict: mitigated
     policy: default-reflection-of-wanted
-    step: 1
     rules:
       - dst 2001:db8:a::10/128 proto udp sport 123 => rate 25Mbps
       - dst 2001:db8:a::10/128 proto udp frag any:is-fragment => rate 25Mbps
@@ -396,7 +392,6 @@
   expect:
     verdict: mitigated
     policy: default-reflection-of-wanted
-    step: 1
     rules:
       - dst 203.0.113.10/32 proto udp sport 3389 => rate 25Mbps
       - dst 203.0.113.10/32 proto udp frag any:is-fragment => rate 25Mbps
@@ -406,7 +401,6 @@
   expect:
     verdict: mitigated
     policy: default-reflection-of-wanted
-    step: 1
     rules:
       - dst 2001:db8:a::10/128 proto udp sport 3389 => rate 25Mbps
       - dst 2001:db8:a::10/128 proto udp frag any:is-fragment => rate 25Mbps
@@ -509,7 +503,6 @@
   expect:
     verdict: mitigated
     policy: default-rst
-    step: 1
     rules:
       - dst 203.0.113.10/32 proto tcp tcp-flags rst => rate 5Mbps
 - name: rst_flood, IPv6
@@ -518,7 +511,6 @@
   expect:
     verdict: mitigated
     policy: default-rst
-    step: 1
     rules:
       - dst 2001:db8:a::10/128 proto tcp tcp-flags rst => rate 5Mbps
 - name: icmp_flood, IPv4
@@ -527,7 +519,6 @@
   expect:
     verdict: mitigated
     policy: default-icmp
-    step: 1
     rules:
       - dst 203.0.113.10/32 proto icmp icmp-type <=2|>=4 => rate 2500kbps
       - dst 203.0.113.10/32 proto icmp frag any:is-fragment => rate 2500kbps
@@ -537,7 +528,6 @@
   expect:
     verdict: mitigated
     policy: default-icmp
-    step: 1
     rules:
       - dst 2001:db8:a::10/128 proto icmpv6 icmp-type 0|5-132|>=138 => rate 2500kbps
       - dst 2001:db8:a::10/128 proto icmpv6 frag any:is-fragment => rate 2500kbps
@@ -547,7 +537,6 @@
   expect:
     verdict: mitigated
     policy: default-fragments
-    step: 1
     rules:
       - dst 203.0.113.10/32 frag any:is-fragment+first-fragment => rate 50Mbps
 - name: fragment_flood, IPv6
@@ -556,7 +545,6 @@
   expect:
     verdict: mitigated
     policy: default-fragments
-    step: 1
     rules:
       - dst 2001:db8:a::10/128 frag any:is-fragment+first-fragment => rate 50Mbps
 - name: gre_flood, IPv4
@@ -565,7 +553,6 @@
   expect:
     verdict: mitigated
     policy: default-tunnels
-    step: 1
     rules:
       - dst 203.0.113.10/32 proto gre => rate 50Mbps
 - name: gre_flood, IPv6
@@ -574,7 +561,6 @@
   expect:
     verdict: mitigated
     policy: default-tunnels
-    step: 1
     rules:
       - dst 2001:db8:a::10/128 proto gre => rate 50Mbps
 - name: esp_flood, IPv4
@@ -583,7 +569,6 @@
   expect:
     verdict: mitigated
     policy: default-tunnels
-    step: 1
     rules:
       - dst 203.0.113.10/32 proto esp => rate 50Mbps
 - name: esp_flood, IPv6
@@ -592,7 +577,6 @@
   expect:
     verdict: mitigated
     policy: default-tunnels
-    step: 1
     rules:
       - dst 2001:db8:a::10/128 proto esp => rate 50Mbps
 - name: carpet_bombing, IPv4
@@ -725,25 +709,27 @@
 # Escalation, pulsing attacks and attack ends. A step that is due also needs a signal from the last
 # 90 seconds.
 
-- name: an attack that outlasts the rate is discarded
+- name: DNS responses are never discarded
   signals:
     - {vector: dns_amplification, targets: [203.0.113.10/32], confidence: 0.9}
-    - {vector: dns_amplification, targets: [203.0.113.10/32], confidence: 0.9, kind: update, after: 5m}
+    - {vector: dns_amplification, targets: [203.0.113.10/32], confidence: 0.9, kind: update, after: 20m}
   expect:
     verdict: merged
     policy: default-reflection-of-wanted
-    step: 2
     rules:
-      - dst 203.0.113.10/32 proto udp sport 53 => discard
-      - dst 203.0.113.10/32 proto udp frag any:is-fragment => discard
-- name: a detector that is not sure stays at the rate
+      - dst 203.0.113.10/32 proto udp sport 53 => rate 25Mbps
+      - dst 203.0.113.10/32 proto udp frag any:is-fragment => rate 25Mbps
+- name: tunnels are never discarded
   signals:
-    - {vector: dns_amplification, targets: [203.0.113.10/32], confidence: 0.4}
-    - {vector: dns_amplification, targets: [203.0.113.10/32], confidence: 0.4, kind: update, after: 5m}
-  expect: {verdict: merged, step: 1}
-- name: a detector that falls silent stays at the rate
+    - {vector: esp_flood, targets: [203.0.113.10/32], confidence: 1}
+    - {vector: esp_flood, targets: [203.0.113.10/32], confidence: 1, kind: update, after: 20m}
+  expect:
+    verdict: merged
+    rules:
+      - dst 203.0.113.10/32 proto esp => rate 50Mbps
+- name: a detector that falls silent stays at the first rate
   signals:
-    - {vector: dns_amplification, targets: [203.0.113.10/32], confidence: 0.9}
+    - {vector: udp_flood, targets: [203.0.113.10/32], confidence: 0.9}
     - {kind: end, after: 20m}
   expect: {verdict: ended, step: 1}
 - name: UDP as a whole is never discarded

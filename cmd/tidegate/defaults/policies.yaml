@@ -17,8 +17,8 @@
 #            and discards are skipped (docs/reference/policies.md). Without a capacity, the rates
 #            below apply on each router; they suit a 1Gbps line. A mitigation's rules share its
 #            rate. The limits are byte rates, because not every router supports packet rates.
-# ladder     Escalation steps. A mitigation escalates only while the attack is still reported. A
-#            signal without a confidence counts as 0, and never reaches a step with min_confidence.
+# ladder     Escalation steps. A mitigation escalates only while the attack is still reported. No
+#            step discards traffic that a customer may want; a person decides about that.
 # match_on   The hints that attacks rarely change and detectors rarely get wrong. If the confidence
 #            is at least trust_hints, all hints are used.
 # quiet      The hold-down time is five minutes, because pulsing attacks pause for a minute or two,
@@ -127,9 +127,9 @@ max_matches: 4
 max_mitigations: 2000
 ---
 # Responses that the target may have requested: DNS for a resolver or a NAT, NTP for any host, and
-# RDP for remote workers. The first step is a rate limit, which also affects legitimate responses.
-# If the attack continues, a discard protects the customer's line. By then, the customer should have
-# moved its resolvers to other addresses.
+# RDP for remote workers. The rate limit protects the customer's line, and also affects legitimate
+# responses. They are never discarded, because that would end the service for as long as the attack
+# lasts.
 kind: Policy
 name: default-reflection-of-wanted
 priority: -50
@@ -137,13 +137,8 @@ vectors: [dns_amplification, ntp_amplification, rdp_amplification]
 match_on: [none]
 trust_hints: 0.8
 capacity_share: 2%
-ladder:
-  - action: {rate: 50Mbps}
-  - action: {discard: true}
-    after: 5m
-    min_confidence: 0.5
+action: {rate: 50Mbps}
 quiet: 5m
-relax: auto
 lifetime: 1h
 max_matches: 8
 max_mitigations: 2000
@@ -209,8 +204,8 @@ lifetime: 1h
 max_matches: 8
 max_mitigations: 2000
 ---
-# TCP RST floods. The customer needs few legitimate resets. If they are discarded, it detects closed
-# connections by timeout instead.
+# TCP RST floods. The customer needs few legitimate resets, so the limit is low. Without any, it
+# could detect closed connections only by timeout.
 kind: Policy
 name: default-rst
 priority: -50
@@ -218,13 +213,8 @@ vectors: [rst_flood]
 match_on: [destination_ports]
 trust_hints: 0.8
 capacity_share: 0.5%
-ladder:
-  - action: {rate: 5Mbps}
-  - action: {discard: true}
-    after: 10m
-    min_confidence: 0.5
+action: {rate: 5Mbps}
 quiet: 5m
-relax: auto
 lifetime: 1h
 max_matches: 8
 max_mitigations: 2000
@@ -238,13 +228,8 @@ vectors: [icmp_flood]
 match_on: [none]
 trust_hints: 0.8
 capacity_share: 0.5%
-ladder:
-  - action: {rate: 5Mbps}
-  - action: {discard: true}
-    after: 10m
-    min_confidence: 0.5
+action: {rate: 5Mbps}
 quiet: 5m
-relax: auto
 lifetime: 1h
 max_matches: 8
 max_mitigations: 2000
@@ -258,20 +243,15 @@ vectors: [fragment_flood]
 match_on: [protocols]
 trust_hints: 0.8
 capacity_share: 2%
-ladder:
-  - action: {rate: 50Mbps}
-  - action: {discard: true}
-    after: 10m
-    min_confidence: 0.7
+action: {rate: 50Mbps}
 quiet: 5m
-relax: auto
 lifetime: 1h
 max_matches: 8
 max_mitigations: 2000
 ---
 # GRE and ESP also carry the customer's own tunnels. To exempt the tunnel endpoints from all rules,
-# declare them as a ProtectedBlock with purpose customer-edge. Other addresses get a rate limit, and
-# later a discard if the detector is confident.
+# declare them as a ProtectedBlock with purpose customer-edge. Other addresses get a rate limit.
+# They never get a discard, which would end every tunnel to the target.
 kind: Policy
 name: default-tunnels
 priority: -50
@@ -279,13 +259,8 @@ vectors: [gre_flood, esp_flood]
 match_on: [none]
 trust_hints: 0.8
 capacity_share: 2%
-ladder:
-  - action: {rate: 50Mbps}
-  - action: {discard: true}
-    after: 15m
-    min_confidence: 0.8
+action: {rate: 50Mbps}
 quiet: 5m
-relax: auto
 lifetime: 1h
 max_mitigations: 2000
 ---

@@ -3,9 +3,11 @@ package rollout
 import (
 	"log/slog"
 	"slices"
+	"strings"
 
 	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -23,6 +25,25 @@ func LogAdvice(log *slog.Logger, s *policy.State) {
 	for _, a := range Advice(s, nil) {
 		log.Warn("review the documents after the upgrade", "kind", a.GetKind(), "advice", a.GetText())
 	}
+}
+
+// OutdatedDefaults lists the stored default policies that escalate to a discard without approval.
+// Today's defaults end with a rate limit, but an upgrade does not change stored documents. An
+// operator who wants such a step gives the policy a name of their own.
+func OutdatedDefaults(s *policy.State) []*pb.Advice {
+	discardsAutomatically := func(step inventory.Step) bool {
+		return step.After > 0 && step.Action.Kind == attack.Discard && step.Mode != inventory.ModeApprove
+	}
+	var names []string
+	for _, p := range allPolicies(s) {
+		acts := p.Mode != inventory.ModeObserve
+		if acts && strings.HasPrefix(p.Name, "default-") && slices.ContainsFunc(p.Ladder, discardsAutomatically) {
+			names = append(names, p.Name)
+		}
+	}
+	return collectorhealth.NewAdvice("default_policy_discards", names,
+		"Policies that escalate to a discard, which can cut off a customer's DNS or VPN: %s. "+
+			"Apply them again from tidegate policy defaults, or rename those that you want to keep.")
 }
 
 // capacityAdvice lists the selected customers that have neither a capacity nor ports in their

@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/rollout"
 	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -287,5 +288,24 @@ func TestLogAdviceLogsWhatFinalizePrints(t *testing.T) {
 	rollout.LogAdvice(slog.New(slog.NewTextHandler(&logged, nil)), s)
 	if want := "Apply default-proposal from tidegate policy defaults"; !strings.Contains(logged.String(), want) {
 		t.Errorf("log = %q, want substring %q", logged.String(), want)
+	}
+}
+
+// TestOutdatedDefaultsNamesAutomaticDiscards checks that only a default policy whose later step
+// discards without approval is named.
+func TestOutdatedDefaultsNamesAutomaticDiscards(t *testing.T) {
+	limit := inventory.Step{Action: attack.Action{Kind: attack.RateLimit, Rate: 1e6}}
+	discard := inventory.Step{Action: attack.Action{Kind: attack.Discard}, After: 5 * time.Minute}
+	approved := discard
+	approved.Mode = inventory.ModeApprove
+	s := apply(t, policy.NewState(),
+		put(&inventory.Policy{Name: "default-tunnels", Ladder: []inventory.Step{limit, discard}}),
+		put(&inventory.Policy{Name: "default-approved", Ladder: []inventory.Step{limit, approved}}),
+		put(&inventory.Policy{Name: "default-observing", Mode: inventory.ModeObserve, Ladder: []inventory.Step{limit, discard}}),
+		put(&inventory.Policy{Name: "default-reflection", Action: discard.Action}),
+		put(&inventory.Policy{Name: "own", Ladder: []inventory.Step{limit, discard}}))
+	want := []string{"default_policy_discards default-tunnels"}
+	if diff := cmp.Diff(want, kinds(rollout.OutdatedDefaults(s))); diff != "" {
+		t.Errorf("OutdatedDefaults (-want +got):\n%s", diff)
 	}
 }
