@@ -210,6 +210,7 @@ func (a *SignalRecord) ReplicationProto() *pb.ReportedAttack {
 	return &pb.ReportedAttack{
 		Attack: one, Verdict: pb.VerdictKind(a.Verdict.Kind), Unseen: a.ReportedEnded, OmittedSignatures: a.Verdict.Omitted,
 		AllVectors: a.AllVectors, Doubtful: a.Doubtful, Harmful: a.Harmful, OutrunsRules: a.OutrunsRules, Refined: a.Refined, Measured: TimeProto(a.Measured),
+		Matches: a.Matches,
 	}
 }
 
@@ -224,7 +225,7 @@ func SignalRecordFrom(r *pb.ReportedAttack) (*SignalRecord, error) {
 		Targets: ParsePrefixes(in.GetTargets()), Unlisted: ParsePrefixes(in.GetPrepared().GetTargets()), TargetCount: int(in.GetTargetCount()),
 		Explanation: in.GetExplanation(), Confidence: in.GetConfidence(), PartOf: in.GetPartOf(), ReportedEnded: r.GetUnseen(),
 		Signatures: in.GetSignatures(), Proposal: proposalFrom(in.GetProposal()), SignatureEffect: signatureEffectFrom(in.GetSignatureEffect()),
-		Transits: in.GetTransits(),
+		Transits: in.GetTransits(), Matches: r.GetMatches(),
 		Facts: Facts{
 			ObserveMode: in.GetObserveMode(), AllVectors: r.GetAllVectors(), Doubtful: r.GetDoubtful(), Harmful: r.GetHarmful(),
 			NeedsPerson: in.GetNeedsPerson(), OutrunsRules: r.GetOutrunsRules(), Refined: r.GetRefined(),

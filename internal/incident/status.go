@@ -299,44 +299,6 @@ func (a *SignalRecord) findMitigation(s *policy.State) (*policy.Mitigation, bool
 	return m, ok
 }
 
-// findManualMitigation returns an active or pending mitigation that an operator started against the
-// attack, or nil. The mitigation must cover all of the attack's targets. It must also have the
-// attack's vector, cover its prepared rules, or match all packets.
-func (a *SignalRecord) findManualMitigation(s *policy.State) *policy.Mitigation {
-	targets := a.allTargets()
-	if len(targets) == 0 {
-		return nil
-	}
-	coversAttack := func(m *policy.Mitigation) bool {
-		if m.Policy != "" {
-			return false
-		}
-		if a.preparedRulesCoveredBy(m) && !a.Link.IsValid() && !a.TargetsInfrastructure() {
-			// Compare with m.Targets, which still include the protected addresses that the rules
-			// exclude.
-			return space.Covered(targets, m.Targets)
-		}
-		matchesTraffic := m.Vector == a.Vector || m.TakesAll() || m.ScrubsAll() || m.Action.Divert
-		return matchesTraffic && !slices.ContainsFunc(targets, func(target netip.Prefix) bool {
-			return !slices.ContainsFunc(m.Cut.Pieces, func(p netip.Prefix) bool { return space.Inside(target, p) })
-		})
-	}
-	// The destination prefixes of a mitigation started from prepared rules may be narrower than the
-	// attack's target.
-	prepared := a.Proposal != nil || len(a.Signatures) > 0
-	for m := range s.ActiveNear(a.Customer, a.Targets[:1], prepared) {
-		if coversAttack(m) {
-			return m
-		}
-	}
-	for m := range s.PendingOf(a.Customer) {
-		if coversAttack(m) {
-			return m
-		}
-	}
-	return nil
-}
-
 // statusFromPolicyState returns the status of a report based on the policy state alone. Without
 // router counters, an announced mitigation yields Unproven.
 func (a *SignalRecord) statusFromPolicyState(s *policy.State) Status {

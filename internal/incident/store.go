@@ -88,6 +88,10 @@ type SignalRecord struct {
 	Proposal   *Proposal // nil if the detector proposed no rule
 	Signatures []string  // set in observe mode only
 
+	// Matches describes the attack's packets, as the texts of FlowSpec matches. It is set only while
+	// no policy mitigates the attack, because it serves to recognise an operator's mitigation.
+	Matches []string
+
 	SignatureEffect *SignatureEffect // nil if the detector gave no estimate
 
 	// Unlisted holds the targets beyond those in Targets. It is set only if there are prepared
@@ -213,6 +217,11 @@ func (store *Store) Add(s *policy.State, sig *attack.Signal, v policy.Verdict, n
 	if !wasNotEvaluated(v) {
 		a.storePreparedRules(sig)
 		store.histories.recordReportedPeak(s, a)
+		if v.Kind != policy.Mitigated && v.Kind != policy.Merged {
+			for _, m := range trafficOf(sig) {
+				a.Matches = append(a.Matches, m.String())
+			}
+		}
 	}
 	store.mu.Lock()
 	defer store.mu.Unlock()

@@ -22,6 +22,7 @@ func TestUpdateSurvivesEncodingAndDecoding(t *testing.T) {
 	full := &incident.SignalRecord{
 		Key: incident.Key{Source: "fnm", ID: "a/1"}, First: now.Add(-time.Hour), Last: now, Vector: "udp_flood", Bits: 42e9, Packets: 5e6, Peak: 50e9,
 		Targets: []netip.Prefix{netip.MustParsePrefix("100.64.0.2/32"), netip.MustParsePrefix("2001:db8::/64")}, TargetCount: 20,
+		Matches:  []string{"ipv4 proto udp dport 53"},
 		Unlisted: []netip.Prefix{netip.MustParsePrefix("100.64.0.3/32")},
 		Facts: incident.Facts{
 			ObserveMode: true, AllVectors: true, Doubtful: true, Harmful: true, NeedsPerson: true, OutrunsRules: true, Refined: true,

@@ -1092,8 +1092,10 @@ type ReportedAttack struct {
 	// When the detector last stated a rate from fresh samples.
 	Measured *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=measured,proto3" json:"measured,omitempty"`
 	// As in Signal.
-	Harmful       bool `protobuf:"varint,9,opt,name=harmful,proto3" json:"harmful,omitempty"`
-	OutrunsRules  bool `protobuf:"varint,10,opt,name=outruns_rules,json=outrunsRules,proto3" json:"outruns_rules,omitempty"`
+	Harmful      bool `protobuf:"varint,9,opt,name=harmful,proto3" json:"harmful,omitempty"`
+	OutrunsRules bool `protobuf:"varint,10,opt,name=outruns_rules,json=outrunsRules,proto3" json:"outruns_rules,omitempty"`
+	// The matches that describe the packets of an attack that no policy mitigates.
+	Matches       []string `protobuf:"bytes,11,rep,name=matches,proto3" json:"matches,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1196,6 +1198,13 @@ func (x *ReportedAttack) GetOutrunsRules() bool {
 		return x.OutrunsRules
 	}
 	return false
+}
+
+func (x *ReportedAttack) GetMatches() []string {
+	if x != nil {
+		return x.Matches
+	}
+	return nil
 }
 
 // TrafficSum is what arrives and gets through.
@@ -2005,7 +2014,7 @@ const file_tidegate_v1_member_proto_rawDesc = "" +
 	"mitigation\x120\n" +
 	"\x05since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x10\n" +
 	"\x03why\x18\x03 \x01(\tR\x03why\x12\x16\n" +
-	"\x06router\x18\x04 \x01(\tR\x06router\"\x86\x03\n" +
+	"\x06router\x18\x04 \x01(\tR\x06router\"\xa0\x03\n" +
 	"\x0eReportedAttack\x12+\n" +
 	"\x06attack\x18\x01 \x01(\v2\x13.tidegate.v1.AttackR\x06attack\x122\n" +
 	"\averdict\x18\x02 \x01(\x0e2\x18.tidegate.v1.VerdictKindR\averdict\x12\x16\n" +
@@ -2018,7 +2027,8 @@ const file_tidegate_v1_member_proto_rawDesc = "" +
 	"\bmeasured\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\bmeasured\x12\x18\n" +
 	"\aharmful\x18\t \x01(\bR\aharmful\x12#\n" +
 	"\routruns_rules\x18\n" +
-	" \x01(\bR\foutrunsRules\"\x97\x01\n" +
+	" \x01(\bR\foutrunsRules\x12\x18\n" +
+	"\amatches\x18\v \x03(\tR\amatches\"\x97\x01\n" +
 	"\n" +
 	"TrafficSum\x12\x1e\n" +
 	"\n" +
