@@ -91,7 +91,7 @@ func (s *approvalService) GetApproval(ctx context.Context, req *pb.GetApprovalRe
 			return nil, refusalError(d)
 		}
 		st := s.ctrl.State()
-		out := &pb.GetApprovalResponse{Verdict: verdictWithCautions(st, d, ""), Plan: convert.PlanProto(d.Plan), Read: s.readInfoAt(st, index)}
+		out := &pb.GetApprovalResponse{Verdict: verdictWithCautions(st, d), Plan: convert.PlanProto(d.Plan), Read: s.readInfoAt(st, index)}
 		for _, m := range d.Mitigations {
 			out.After = append(out.After, mitigationProtoWithCost(st, m))
 		}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"iter"
 	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -14,7 +13,6 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/controller"
-	"github.com/tidegate/tidegate/internal/config/userinput"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
@@ -48,7 +46,7 @@ func (s *mitigationService) Start(ctx context.Context, req *pb.StartRequest) (*p
 		if err != nil {
 			return nil, err
 		}
-		verdict := verdictWithCautions(s.ctrl.State(), out.Decision, req.GetMatch())
+		verdict := verdictWithCautions(s.ctrl.State(), out.Decision)
 		s.addProviderAdviceToRefusal(ctx, verdict, r)
 		return &pb.StartResponse{Verdict: verdict, Mitigation: m, Write: writeInfo(out), StillCarried: s.staleRuleNodesAfterWrite(ctx, &out)}, nil
 	})
@@ -69,20 +67,16 @@ func (s *mitigationService) Change(ctx context.Context, req *pb.ChangeRequest) (
 		if err != nil {
 			return nil, err
 		}
-		return &pb.ChangeResponse{Verdict: verdictWithCautions(s.ctrl.State(), out.Decision, req.GetMatch().GetValue()), Mitigation: m, Write: writeInfo(out), StillCarried: s.staleRuleNodesAfterWrite(ctx, &out)}, nil
+		return &pb.ChangeResponse{Verdict: verdictWithCautions(s.ctrl.State(), out.Decision), Mitigation: m, Write: writeInfo(out), StillCarried: s.staleRuleNodesAfterWrite(ctx, &out)}, nil
 	})
 }
 
-// verdictWithCautions converts the verdict on an operator request. It adds cautions if the
-// mitigation would block legitimate traffic, or if the operator's match expression, the argument
-// matches, is ambiguous.
-func verdictWithCautions(st *policy.State, d decide.Decision, matches string) *pb.Verdict {
+// verdictWithCautions converts the verdict on an operator request. It adds a caution if the
+// mitigation would block legitimate traffic.
+func verdictWithCautions(st *policy.State, d decide.Decision) *pb.Verdict {
 	out := convert.VerdictProto(d.Verdict)
 	if m := mitigationOfDecision(st, d); m != nil && d.Verdict.Kind != policy.Refused {
 		out.Caution = st.CutsOff(m)
-	}
-	if doubt := userinput.MatchWarning(matches); doubt != "" {
-		out.Caution = strings.TrimSuffix(doubt+"; "+out.GetCaution(), "; ")
 	}
 	return out
 }
@@ -165,8 +159,7 @@ func (s *mitigationService) Preview(ctx context.Context, req *pb.PreviewRequest)
 			return nil, refusalError(d)
 		}
 		st := s.ctrl.State()
-		matches := req.GetStart().GetMatch() + req.GetChange().GetMatch().GetValue() // Only one is set.
-		out := &pb.PreviewResponse{Verdict: verdictWithCautions(st, d, matches), Read: s.readInfoAt(st, index)}
+		out := &pb.PreviewResponse{Verdict: verdictWithCautions(st, d), Read: s.readInfoAt(st, index)}
 		s.addProviderAdviceToRefusal(ctx, out.GetVerdict(), order)
 		if m := mitigationOfDecision(st, d); m != nil {
 			out.Mitigation = mitigationProtoWithCost(st, m)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -13,7 +12,6 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/controller"
-	"github.com/tidegate/tidegate/internal/config/userinput"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
@@ -73,6 +71,7 @@ func (s *signalService) evaluateBatch(ctx context.Context, in []*pb.Signal) ([]*
 	if err != nil {
 		s.setRetryVerdicts(ctx, err, at, out)
 	}
+	s.recordUnreadableAttacks(ctx, by, in, out)
 	for _, v := range out {
 		s.metrics.signals.WithLabelValues(verdictLabel(v.GetKind()), v.GetCode()).Inc()
 	}
@@ -132,24 +131,8 @@ func (s *signalService) evaluateOrForward(ctx context.Context, by auth.Caller, i
 	s.addDeliveryCautions(converted)
 	for i, v := range converted {
 		s.warnOfFullCircuit(by, v, valid[i].Targets)
-		warnOfAlwaysTrueCondition(v, valid[i].Signatures)
 	}
 	return nil
-}
-
-// warnOfAlwaysTrueCondition adds a caution to the verdict if a signature has a condition that is
-// always true, because its rule is then wider than the sender probably intended. A refused signal
-// has no rule and gets no such caution, which would make the CLI omit advice on access lists.
-func warnOfAlwaysTrueCondition(verdict *pb.Verdict, signatures []attack.Signature) {
-	if verdict.GetKind() == pb.VerdictKind_VERDICT_KIND_REFUSED {
-		return
-	}
-	for _, signature := range signatures {
-		if warning := userinput.AlwaysTrueMatchWarning(signature.Match); warning != "" {
-			verdict.Caution = strings.TrimSuffix(warning+"; "+verdict.GetCaution(), "; ")
-			return
-		}
-	}
 }
 
 func (s *signalService) refineAndSubmitSignals(ctx context.Context, by policy.Principal, signals []attack.Signal, facts []incident.Facts) ([]policy.Verdict, error) {
@@ -305,7 +288,6 @@ func (s *signalService) Preview(ctx context.Context, req *pb.SignalServicePrevie
 		st := s.ctrl.State()
 		out := &pb.SignalServicePreviewResponse{Verdict: convert.VerdictProto(d.Verdict), Read: s.readInfoAt(st, index)}
 		s.warnOfFullCircuit(by, out.GetVerdict(), sig.Targets)
-		warnOfAlwaysTrueCondition(out.GetVerdict(), sig.Signatures)
 		if sig.Drill {
 			// The verdict on a drill (a test signal) describes the rules only in text, so preview
 			// the signal as a real one to get them. A preview has no effect in either case.

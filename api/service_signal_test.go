@@ -1,6 +1,7 @@
 package api_test
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -9,46 +10,39 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestVerdictWarnsOfAlwaysTrueSignature checks that a signature with a condition that is always
-// true gets exactly one warning, whether the leader or a follower receives the signal.
-func TestVerdictWarnsOfAlwaysTrueSignature(t *testing.T) {
+// TestAmbiguousSignatureGetsNoRuleAndNeedsPerson checks that a signal with an ambiguous signature
+// is refused, that its attack is listed as unmitigated all the same, and that the corrected signal
+// is accepted under the same number. The leader and the followers must all handle it so.
+func TestAmbiguousSignatureGetsNoRuleAndNeedsPerson(t *testing.T) {
 	nodes := []string{"n1", "n2", "n3"}
 	l := newLab(t, nodes...)
 	l.loadSample()
-	tests := []struct {
-		target       string
-		match        string
-		wantWarnings int
-	}{
-		{"203.0.113.77", "proto udp dport !=53|!=443", 1},
-		{"203.0.113.77", "proto udp dport !=53&!=443", 0},
-		{"100.64.0.1", "proto udp dport !=53|!=443", 0}, // Refused, because no customer has the address.
-	}
-	for _, node := range nodes {
+	attacks := pb.NewTrafficServiceClient(l.dial("n1", auth.Operator, "olga"))
+	for i, node := range nodes {
 		detector := pb.NewSignalServiceClient(l.dial(node, auth.Detector, "fnm"))
-		operator := pb.NewSignalServiceClient(l.dial(node, auth.Operator, "olga"))
-		for i, tt := range tests {
-			signal := &pb.Signal{
-				AttackId:   node + "-" + strconv.Itoa(i),
-				Seq:        1,
-				Kind:       pb.SignalKind_SIGNAL_KIND_START,
-				Targets:    []string{tt.target},
-				Vector:     "dns_amplification",
-				Signatures: []*pb.Signature{{Match: "proto udp sport 53"}, {Match: tt.match}},
-			}
-			preview, err := operator.Preview(t.Context(), &pb.SignalServicePreviewRequest{Source: "fnm", Signal: signal})
+		report := func(match string) *pb.Verdict {
+			r, err := detector.Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{{
+				AttackId: node, Seq: 1, Kind: pb.SignalKind_SIGNAL_KIND_START, Targets: []string{"203.0.113." + strconv.Itoa(77+i)},
+				Vector: "dns_amplification", Signatures: []*pb.Signature{{Match: match}},
+			}}})
 			if err != nil {
 				t.Fatal(err)
 			}
-			report, err := detector.Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{signal}})
-			if err != nil {
-				t.Fatal(err)
-			}
-			for method, verdict := range map[string]*pb.Verdict{"Preview": preview.GetVerdict(), "Report": report.GetVerdicts()[0]} {
-				if got := strings.Count(verdict.GetCaution(), "is always true"); got != tt.wantWarnings {
-					t.Errorf("%s on %s, signature %q: got %d warnings, want %d; verdict: %v", method, node, tt.match, got, tt.wantWarnings, verdict)
-				}
-			}
+			return r.GetVerdicts()[0]
+		}
+		if v := report("proto udp dport !=53|!=443"); v.GetCode() != "malformed" || !strings.Contains(v.GetText(), "dport !=53&!=443") {
+			t.Errorf("verdict of %s = %v, want the code malformed and the other spelling", node, v)
+		}
+		list, err := attacks.ListAttacks(t.Context(), &pb.ListAttacksRequest{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		unmitigated := func(a *pb.Attack) bool { return a.GetAttackId() == node && a.GetWhyCode() == "no_safe_rule" }
+		if !slices.ContainsFunc(list.GetAttacks(), unmitigated) {
+			t.Errorf("attacks after the report to %s = %v, want one without a safe rule", node, list.GetAttacks())
+		}
+		if v := report("proto udp dport !=53&!=443"); v.GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED {
+			t.Errorf("verdict of %s on the corrected signal = %v, want MITIGATED", node, v)
 		}
 	}
 }

@@ -50,7 +50,7 @@ func (s *upstreamService) ReportLoad(ctx context.Context, req *pb.ReportLoadRequ
 			return nil, err
 		}
 		v := &convert.Violations{}
-		rate, packets, ok := v.ParseRate("rate", req.GetRate())
+		rate, packets, ok := v.ParseMeasuredRate("rate", req.GetRate())
 		switch {
 		case !ok:
 		case packets > 0:

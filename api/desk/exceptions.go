@@ -54,11 +54,8 @@ func removeException(ctx context.Context, api *API, f *form) (outcome, error) {
 func addException(ctx context.Context, api *API, f *form) (outcome, error) {
 	invalid := fieldErrors{}
 	rate, err := spelling.Measured(f.PostFormValue("rate"), spelling.Bits)
-	invalid.add("rate", err)
+	invalid.add("rate", cmp.Or(err, userinput.CheckRate(f.PostFormValue("rate"), spelling.Bits)))
 	starts, expires := parseExceptionPeriod(f.PostFormValue, invalid)
-	if doubt := userinput.AlwaysTrueWarning(f.PostFormValue("match")); doubt != "" && f.PostFormValue("always_true") == "" {
-		invalid["match"] = doubt
-	}
 	if len(invalid) > 0 {
 		return outcome{}, invalid
 	}
@@ -72,13 +69,7 @@ func addException(ctx context.Context, api *API, f *form) (outcome, error) {
 		Expires:          optionalTime(expires.At),
 		MaxBitsPerSecond: rate,
 	})
-	result := confirm("/exceptions", "The exception for %s is added. It ends at %s UTC.", targetsText(splitList(f.PostFormValue("target"))), formatTimeOfDay(expires.At))
-	for _, warning := range []string{userinput.RateWarning(f.PostFormValue("rate"), spelling.Bits), expires.Warning} {
-		if warning != "" {
-			result.text += " " + asSentence(warning)
-		}
-	}
-	return result, err
+	return confirm("/exceptions", "The exception for %s is added. It ends at %s UTC.", targetsText(splitList(f.PostFormValue("target"))), formatTimeOfDay(expires.At)), err
 }
 
 // parseExceptionPeriod parses the form fields "start" and "end", and adds their errors to invalid.
@@ -89,12 +80,12 @@ func parseExceptionPeriod(value func(string) string, invalid fieldErrors) (start
 	var err error
 	if text := value("start"); text != "" {
 		start, err = clock.ParseStartTime(text)
-		invalid.add("start", err)
+		invalid.add("start", cmp.Or(err, start.Ambiguity()))
 	}
 	clock.From = cmp.Or(start.At, clock.Now)
 	end, err = clock.ParseTime(value("end"))
-	invalid.add("end", err)
-	return start, end.AsEnd(value("end"))
+	invalid.add("end", cmp.Or(err, end.AsEnd(value("end")).Ambiguity()))
+	return start, end
 }
 
 func optionalTime(t time.Time) *timestamppb.Timestamp {

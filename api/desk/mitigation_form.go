@@ -19,7 +19,6 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/tidegate/tidegate/internal/config/spelling"
-	"github.com/tidegate/tidegate/internal/config/userinput"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -129,23 +128,6 @@ func (o mitigationForm) Taken() string {
 		return formatCount(others+1) + " matches"
 	}
 	return cmp.Or(o.Packets(), "every packet")
-}
-
-// MatchDoubt returns a warning if the field Match holds several matches, each of which becomes a
-// rule, although the user may have meant the conditions of a single rule. Otherwise it returns "".
-func (o mitigationForm) MatchDoubt() string { return userinput.SemicolonWarning(o.Match) }
-
-// AlwaysTrueDoubt returns a warning if the field Match has a condition that is always true.
-// Otherwise it returns "".
-func (o mitigationForm) AlwaysTrueDoubt() string { return userinput.AlwaysTrueWarning(o.Match) }
-
-// RateDoubt returns a warning that explains how an ambiguous rate limit is interpreted, or "" if
-// there is no ambiguity.
-func (o mitigationForm) RateDoubt() string {
-	if o.Do != "rate" {
-		return ""
-	}
-	return userinput.RateWarning(o.Rate, spelling.Anything)
 }
 
 // KeepsMatch reports whether the form changes a mitigation without changing its match.

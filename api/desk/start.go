@@ -195,7 +195,7 @@ func handleStartOrChange(ctx context.Context, api *API, f *form) (outcome, error
 	if f.PostForm.Has("preview") {
 		return outcome{next: o.url(url.Values{"shown": {"yes"}})}, nil
 	}
-	if err := o.checkConfirmations(f); err != nil {
+	if err := checkReason(f); err != nil {
 		return outcome{}, err
 	}
 	wasPreviewed := strings.HasPrefix(f.PostFormValue("digest"), o.digest()+".")
@@ -232,19 +232,12 @@ func handleStartOrChange(ctx context.Context, api *API, f *form) (outcome, error
 	return o.apply(ctx, api, f)
 }
 
-// checkConfirmations returns an error if the submitted form lacks the reason, or the confirmation of
-// a doubtful match.
-func (o mitigationForm) checkConfirmations(f *form) error {
-	switch {
-	case f.reason() == "":
+// checkReason returns an error if the submitted form lacks the reason.
+func checkReason(f *form) error {
+	if f.reason() == "" {
 		return fieldErrors{"reason": "give a reason for the audit log"}
-	case o.MatchDoubt() != "" && f.PostFormValue("separate") == "":
-		return fieldErrors{"match": o.MatchDoubt()}
-	case o.AlwaysTrueDoubt() != "" && f.PostFormValue("always_true") == "":
-		return fieldErrors{"match": o.AlwaysTrueDoubt()}
-	default:
-		return nil
 	}
+	return nil
 }
 
 // apply starts or changes the mitigation, and describes the result.

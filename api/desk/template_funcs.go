@@ -13,7 +13,6 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidegate/tidegate/internal/config/userinput"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/internal/report/plot"
@@ -60,7 +59,6 @@ func templateFuncs() template.FuncMap {
 		"sampling": format.Sampling, "timeouts": format.Timeouts,
 		"utilization": formatUtilization, "bounds": format.ExceptionBounds, "dimension": format.BreakdownHeading, "barWidth": barWidth, "breakdowns": trafficBreakdownsOf,
 		"status": statusBadge, "explain": statusSentence, "decision": verdictSentence, "proposed": preparedActionText, "cost": preparedEffectText, "gets": format.DeliveredShare,
-		"alwaysTrue":      userinput.AlwaysTrueWarning,
 		"proposalOutcome": format.ProposalOutcome,
 		"confidence":      format.Confidence, "contradicted": incident.DescribeContradiction, "recordAt": recordedAttackURL, "firstTarget": firstTargetText,
 		"outcome": outcomeText, "reason": format.AuditReason, "happened": format.EventTitle, "packets": format.Packets,

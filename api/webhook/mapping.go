@@ -82,7 +82,8 @@ type mappedSignal struct {
 	// attempts holds the versions of the signal to submit, in order. A later version is submitted
 	// only if the previous one is rejected as outdated (see reportBatch).
 	attempts []*pb.Signal
-	// malformed is the verdict for an item that could not be converted. It is nil otherwise.
+	// malformed is the verdict for an item that could not be converted, wholly or in part. It is
+	// nil otherwise.
 	malformed *pb.Verdict
 	// caution describes the optional values that could not be read. It is empty if there are none.
 	caution string

@@ -67,18 +67,11 @@ func TestMappingReadsValueNotationsLeniently(t *testing.T) {
 		{"ports in one text", fieldPorts, `"80 123,443/tcp,1000-2000"`, func(s *signal) {
 			s.DestinationPorts = []*pb.Range{{Low: 80, High: 80}, {Low: 123, High: 123}, {Low: 443, High: 443}, {Low: 1000, High: 2000}}
 		}, ""},
-		{"a range that ends before it begins", fieldPorts, `["2000-1000"]`, func(*signal) {}, `"2000-1000" ends before it begins`},
-		{"a port out of range", fieldPorts, `70000`, func(*signal) {}, `"70000" is neither`},
-		{"more ports than a signal has", fieldPorts, "[1" + strings.Repeat(",1", 64) + "]", func(*signal) {}, "the list has 65 entries"},
-		{"invalid sources", fieldSources, `"highly distributed"`, func(*signal) {}, `"highly" is not an IP prefix`},
 		{"sources of the other family", fieldSources, `["2001:db8::1","198.51.100.7"]`, func(s *signal) { s.SourcePrefixes = []string{"198.51.100.7/32"} }, "not in the same address family"},
 
 		{"signatures in an annotation", fieldSignatures, `"proto gre;proto esp"`, func(s *signal) {
 			s.Signatures = []*pb.Signature{{Match: "proto gre"}, {Match: "proto esp"}}
 		}, ""},
-		{"signatures that read as one", fieldSignatures, `"proto 17;sport 123"`, func(s *signal) {
-			s.Signatures = []*pb.Signature{{Match: "proto 17"}, {Match: "sport 123"}}
-		}, `write "proto 17 sport 123"`},
 		{"a measured signature", fieldSignatures, `[{"match":"proto gre","attack_share":"50%","legitimate_share":0}]`, func(s *signal) {
 			s.Signatures = []*pb.Signature{{Match: "proto gre", AttackShare: 0.5, LegitimateShare: wrapperspb.Double(0)}}
 		}, ""},
@@ -126,6 +119,35 @@ func TestMappingReadsValueNotationsLeniently(t *testing.T) {
 				t.Errorf("mapping warning = %q, want it to contain %q (and to be empty if that is empty)", got, r.caution)
 			}
 		})
+	}
+}
+
+// TestUnreadableValueNeverWidensRule checks that an item whose ports, sources or signatures cannot
+// be read is refused, and that its attack is still reported, as one that can get no rule.
+func TestUnreadableValueNeverWidensRule(t *testing.T) {
+	for _, tt := range []struct{ field, value, want string }{
+		{fieldPorts, `["2000-1000"]`, `"2000-1000" ends before it begins`},
+		{fieldPorts, `70000`, `"70000" is neither`},
+		{fieldPorts, "[1" + strings.Repeat(",1", 64) + "]", "the list has 65 entries"},
+		{fieldSources, `"highly distributed"`, `"highly" is not an IP prefix`},
+		{fieldSignatures, `"proto 17;sport 123"`, `write "proto 17 sport 123"`},
+	} {
+		m, err := newMapping(Hook{Kind: JSON, Map: map[string]string{
+			fieldAttackID: `"a"`, fieldTargets: `"203.0.113.9"`, fieldVector: `"udp_flood"`, tt.field: "body.value",
+		}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		items, err := m.mapBody(t.Context(), []byte(`{"value":`+tt.value+`}`), time.Now())
+		if err != nil || len(items) != 1 || len(items[0].attempts) != 1 {
+			t.Fatalf("%s %s: mapBody() = %v, %v; want one signal", tt.field, tt.value, items, err)
+		}
+		if got := items[0].malformed.GetText(); !strings.Contains(got, tt.want) {
+			t.Errorf("%s %s: refusal = %q, want it to contain %q", tt.field, tt.value, got, tt.want)
+		}
+		if s := items[0].attempts[0]; !s.GetRenewOnly() || !strings.Contains(s.GetUnreadable(), tt.want) {
+			t.Errorf("%s %s: signal = %v, want it to be marked as unreadable, and to start nothing", tt.field, tt.value, s)
+		}
 	}
 }
 
@@ -195,8 +217,8 @@ func FuzzMapping(f *testing.F) {
 				continue
 			}
 			for _, one := range things {
-				if (one.malformed == nil) == (len(one.attempts) == 0) {
-					t.Fatalf("mapped signal = %v, want either attempts or a malformed verdict", one)
+				if one.malformed == nil && len(one.attempts) == 0 {
+					t.Fatalf("mapped signal = %v, want attempts or a malformed verdict", one)
 				}
 				if one.malformed != nil && (len(one.malformed.GetViolations()) == 0 || one.malformed.GetText() == "") {
 					t.Fatalf("malformed verdict = %v, want violations and a text", one.malformed)

@@ -239,18 +239,22 @@ func asRetryableError(err error) error {
 }
 
 // reportSignals submits the signals in batches and stores one verdict per signal in verdicts.
-// Malformed signals are not submitted.
+// A malformed item keeps that verdict even if a part of it is submitted, unless it must be retried.
 func reportSignals(ctx context.Context, client pb.SignalServiceClient, signals []mappedSignal, verdicts []*pb.Verdict) error {
 	var at []int
 	for i, t := range signals {
-		verdicts[i] = t.malformed
-		if t.malformed == nil {
+		if len(t.attempts) > 0 {
 			at = append(at, i)
 		}
 	}
 	for part := range slices.Chunk(at, api.MaxBatch) {
 		if err := reportBatch(ctx, client, signals, part, verdicts); err != nil {
 			return err
+		}
+	}
+	for i, t := range signals {
+		if t.malformed != nil && verdicts[i].GetKind() != pb.VerdictKind_VERDICT_KIND_RETRY {
+			verdicts[i] = t.malformed
 		}
 	}
 	return nil

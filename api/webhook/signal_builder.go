@@ -28,6 +28,8 @@ type signalBuilder struct {
 	// The field fatal lists the problems that prevent the signal from being evaluated. The field
 	// warnings lists the values that could not be read.
 	fatal, warnings []reason.Violation
+	// widening lists those warnings without whose values the rule would be wider than intended.
+	widening []reason.Violation
 	// firstTarget is the first target prefix. All other prefixes must have the same address family.
 	firstTarget netip.Prefix
 }
@@ -57,10 +59,18 @@ func (r *signalBuilder) rejectMissing(field string) {
 }
 
 // result returns the finished signal with its warnings, or a malformed verdict if a fatal problem
-// was recorded.
+// was recorded. If an omitted value would widen the rule, it returns both: the sender is told of its
+// mistake, and the attack is reported so that it gets no rule and pages.
 func (r *signalBuilder) result(forms ...*pb.Signal) mappedSignal {
 	if len(r.fatal) > 0 {
 		return mappedSignal{malformed: api.MalformedVerdict(r.fatal)}
+	}
+	if len(r.widening) > 0 {
+		verdict := api.MalformedVerdict(r.widening)
+		for _, s := range forms {
+			s.Unreadable, s.RenewOnly = verdict.GetText(), true
+		}
+		return mappedSignal{attempts: forms, malformed: verdict}
 	}
 	return mappedSignal{attempts: forms, caution: r.warningText()}
 }
@@ -102,7 +112,7 @@ func (r *signalBuilder) readAttackDetails(s *pb.Signal) {
 	s.DestinationPorts = r.readRanges(fieldPorts)
 	s.PacketLengths = r.readRanges(fieldLengths)
 	s.SourcePrefixes = r.readPrefixes(fieldSources, decide.MaxSourcePrefixes)
-	r.rejectIfRuleWouldWiden(s)
+	r.findWideningOmissions(s)
 	r.readAnalysis(s)
 	s.BitsPerSecond = r.readRate(fieldBits)
 	s.PacketsPerSecond = r.readRate(fieldPackets)
@@ -112,25 +122,25 @@ func (r *signalBuilder) readAttackDetails(s *pb.Signal) {
 	}
 }
 
-// rejectIfRuleWouldWiden rejects a signal whose rule would be much wider than the detector
-// intended. That is the case if the vector matches all protocols, and a field that should narrow
-// the match was posted but has no readable value.
-func (r *signalBuilder) rejectIfRuleWouldWiden(s *pb.Signal) {
-	if len(r.warnings) == 0 || len(r.m.vectors[attack.Vector(s.GetVector())].Protocols) > 0 {
-		return
-	}
+// findWideningOmissions records the warnings about each field that should narrow the rule, and was
+// posted but has no readable value.
+func (r *signalBuilder) findWideningOmissions(s *pb.Signal) {
+	protocols := r.m.vectors[attack.Vector(s.GetVector())].Protocols
+	hasPorts := len(protocols) == 0 || slices.Contains(protocols, attack.ProtoTCP) || slices.Contains(protocols, attack.ProtoUDP)
 	for _, part := range []struct {
 		field string
-		read  int
+		lost  bool
 	}{
-		{fieldProtocols, len(s.GetProtocols())},
-		{fieldSourcePorts, len(s.GetSourcePorts())},
-		{fieldPorts, len(s.GetDestinationPorts())},
-		{fieldLengths, len(s.GetPacketLengths())},
-		{fieldSources, len(s.GetSourcePrefixes())},
+		{fieldProtocols, len(s.GetProtocols()) == 0 && len(protocols) != 1},
+		{fieldSourcePorts, len(s.GetSourcePorts()) == 0 && hasPorts},
+		{fieldPorts, len(s.GetDestinationPorts()) == 0 && hasPorts},
+		{fieldLengths, len(s.GetPacketLengths()) == 0},
+		{fieldSources, len(s.GetSourcePrefixes()) == 0},
 	} {
-		if part.read == 0 && slices.ContainsFunc(r.warnings, func(v reason.Violation) bool { return v.Field == part.field }) {
-			r.rejectMissing(part.field)
+		for _, v := range r.warnings {
+			if part.lost && v.Field == part.field {
+				r.widening = append(r.widening, v)
+			}
 		}
 	}
 }

@@ -1,7 +1,6 @@
 package webhook
 
 import (
-	"cmp"
 	"fmt"
 	"strings"
 	"unicode"
@@ -18,16 +17,15 @@ import (
 
 // readAnalysis sets the detector's analysis in signal s: the attack signatures, the "inseparable"
 // flag, the baseline rates and the explanation. If a signature or the flag is unreadable, the
-// signal is rejected, because the rule would be wider than the detector intended.
+// signal gets no rule, which would be wider than the detector intended.
 func (r *signalBuilder) readAnalysis(s *pb.Signal) {
 	skipped := len(r.warnings)
-	var ambiguity string
 	for _, v := range r.evalFieldAsList(fieldSignatures) {
 		switch v := v.(type) {
 		case traits.Mapper:
 			s.Signatures = append(s.Signatures, r.readSignature(v))
 		case types.String:
-			ambiguity = cmp.Or(ambiguity, userinput.SemicolonWarning(string(v)))
+			r.warnOnError(fieldSignatures, userinput.CheckSemicolons(string(v)))
 			for _, match := range userinput.SplitMatches(string(v)) {
 				if strings.TrimSpace(match) != "" {
 					s.Signatures = append(s.Signatures, &pb.Signature{Match: match})
@@ -38,10 +36,7 @@ func (r *signalBuilder) readAnalysis(s *pb.Signal) {
 		}
 	}
 	s.Inseparable = r.readBool(fieldInseparable)
-	r.fatal = append(r.fatal, r.warnings[skipped:]...)
-	if ambiguity != "" {
-		r.warn(fieldSignatures, "the value may have been intended as a single match", ambiguity)
-	}
+	r.widening = append(r.widening, r.warnings[skipped:]...)
 	s.BaselineBitsPerSecond = r.readRate(fieldBaselineBits)
 	s.BaselinePacketsPerSecond = r.readRate(fieldBaselinePackets)
 	line := strings.Join(strings.FieldsFunc(r.readString(fieldExplanation), unicode.IsControl), " ")

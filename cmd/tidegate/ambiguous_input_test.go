@@ -5,9 +5,8 @@ import (
 	"testing"
 )
 
-// TestAmbiguousInputIsExplained checks the handling of ambiguous matches, rates and times. Most are
-// accepted, so that scripts keep working, with a warning about how they were interpreted. The rest
-// are rejected with the unambiguous spelling.
+// TestAmbiguousInputIsExplained checks that ambiguous matches, rates and stored times are refused
+// with an unambiguous spelling, and that a time which only selects output is explained.
 func TestAmbiguousInputIsExplained(t *testing.T) {
 	s := newShell(t)
 	documents := strings.Replace(inventory, "noc@uni-a.example", `"NOC <noc@uni-a.example>"`, 1) +
@@ -22,14 +21,16 @@ func TestAmbiguousInputIsExplained(t *testing.T) {
 	}{
 		// The rows run in order. Exit code 2 means that the input was rejected.
 		{"apply -f", "-", 0, "4 documents added", ""},
-		{start + "--rate 8Mbps --match", "proto 17; sport 123", 0, "2 rules", `write "proto 17 sport 123"`},
+		{start + "--rate 8Mbps --match", "proto 17; sport 123", 2, "", `write "proto 17 sport 123"`},
 		{start + "--discard --match", "proto 17; sport 123;", 2, "", `write "proto 17 sport 123"`},
-		{start + "--rate 8.000Mbps --match", "protocol gre; or source-port =19", 0, "2 rules", "write 8000Mbps"},
+		{start + "--discard --match", "proto udp sport !=53|!=443", 2, "", `write "sport !=53&!=443"`},
+		{start + "--rate 8.000Mbps --match", "protocol gre; or source-port =19", 2, "", "write 8Mbps or 8000Mbps"},
+		{start + "--rate 8Mbps --match", "protocol gre; or source-port =19", 0, "2 rules", ""},
 		{start + "--discard --match", "icmp type echo-request src 192.0.2.1", 0, "icmp-type 8", ""},
 		{"mitigation change M1 --reason x --match", "proto 17; sport 123", 2, "", `write "proto 17 sport 123"`},
-		{except + "--max-rate 8000 --end", "6h", 0, "up to 8kbps", "write 8000Mbps"},
+		{except + "--max-rate 8000 --end", "6h", 2, "", "write 8000bps or 8000Mbps"},
 		{except + "--max-rate 8G --start 22:00 --end", "04:00", 0, "04:00:00 UTC", `--start "22:00" is read as`},
-		{except + "--max-rate 8G --start 22:00 --end", "04:00:00", 0, "02:00:00 UTC", "for the time of day write 04:00"},
+		{except + "--max-rate 8G --start 22:00 --end", "04:00:00", 2, "", "for the time of day write 04:00"},
 		{"audit list --since", "-24h", 0, "M1", "no limit"},
 		{"attack list --since", "tomorrow", 0, "", "in the future"},
 		{"report --since 1y --until", "yesterday", 0, "", "not included"},

@@ -152,7 +152,6 @@ func (f *documentFlags) loadDocuments(a *app) ([]*pb.Document, error) {
 		}
 		f.loaded = append(f.loaded, docs...)
 	}
-	a.warnOfAmbiguousRates(f.loaded)
 	out := manifest.Protos(f.loaded)
 	for _, d := range out {
 		if r := d.GetRouter(); r != nil && f.acceptUntested && needsAcceptUntested(r) {
@@ -164,23 +163,6 @@ func (f *documentFlags) loadDocuments(a *app) ([]*pb.Document, error) {
 		a.timeout = max(a.timeout, api.PartsTimeout)
 	}
 	return out, nil
-}
-
-// warnOfAmbiguousRates prints how ambiguous rates in docs are interpreted. Such rates are not
-// rejected, because earlier versions accepted them.
-func (a *app) warnOfAmbiguousRates(docs []*manifest.Document) {
-	// The list is limited because a generated file repeats the same mistake in every document.
-	const maxWarnings = 10
-	var warnings []string
-	for _, d := range docs {
-		warnings = append(warnings, d.AmbiguousRates()...)
-	}
-	for _, warning := range warnings[:min(len(warnings), maxWarnings)] {
-		a.printNotice("warning: " + warning)
-	}
-	if len(warnings) > maxWarnings {
-		a.printNotice(fmt.Sprintf("warning: %d rates in total are ambiguous", len(warnings)))
-	}
 }
 
 // parseDeleteFlags parses the values of --delete into document references.

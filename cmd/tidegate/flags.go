@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strconv"
@@ -47,31 +48,17 @@ func durationVar(f *pflag.FlagSet, value *time.Duration, name string, byDefault 
 	f.Var(parsedValue[time.Duration]{value, "duration", spelling.Duration}, name, usage)
 }
 
-// measuredRateVar defines a flag for a measured traffic rate, such as --bps 4.2G. If the value is
-// ambiguous, parsing stores a warning in the flag's annotations.
+// measuredRateVar defines a flag for a traffic rate that is sent as a number, such as --bps 4.2G.
+// The node cannot see the text, so the flag refuses an ambiguous one.
 func measuredRateVar(f *pflag.FlagSet, value *float64, name string, unit spelling.Unit, usage string) {
 	read := func(text string) (float64, error) {
-		_, hasSuffix := spelling.Number(text)
-		if unitInName := strings.HasSuffix(name, "ps"); !unitInName || hasSuffix != nil {
-			f.Lookup(name).Annotations = map[string][]string{warningAnnotation: {userinput.RateWarning(text, unit)}}
+		rate, err := spelling.Measured(text, unit)
+		if _, hasSuffix := spelling.Number(text); hasSuffix == nil && strings.HasSuffix(name, "ps") {
+			return rate, err // The name of the flag gives the unit.
 		}
-		return spelling.Measured(text, unit)
+		return rate, cmp.Or(err, userinput.CheckRate(text, unit))
 	}
 	f.Var(parsedValue[float64]{value, "rate", read}, name, usage)
-}
-
-// warningAnnotation is the key of the flag annotation that holds the warning about an ambiguous
-// value.
-const warningAnnotation = "doubt"
-
-// warnOfAmbiguousRate prints how the value of f is interpreted if it is an ambiguous rate.
-func (a *app) warnOfAmbiguousRate(f *pflag.Flag) {
-	warning := strings.Join(f.Annotations[warningAnnotation], "")
-	if f.Name == "rate" {
-		// The --rate flag is a plain string that the node parses, so it has no annotation.
-		warning = userinput.RateWarning(f.Value.String(), spelling.Anything)
-	}
-	a.printFlagWarning("--"+f.Name, warning)
 }
 
 // printFlagWarning prints a warning about a flag, unless warning is empty.

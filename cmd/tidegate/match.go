@@ -28,7 +28,7 @@ Lists: join items with | (OR) or & (AND, binds tighter): sport 53|123, len >=100
 To exclude several values, use &: dport !=53&!=443.
 Commas are not list separators. The targets determine the address family.
 
-A semicolon means OR, unlike in BIRD, ExaBGP and Junos. Only start and preview accept several matches:
+Separate several matches with "; or". Only start and preview accept more than one:
 
   --match "proto udp sport 123"          one rule: UDP from port 123
   --match "proto gre; or sport 123"      two rules: all GRE, and all traffic from port 123

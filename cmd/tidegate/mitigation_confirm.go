@@ -12,18 +12,15 @@ import (
 
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
-	"github.com/tidegate/tidegate/internal/config/userinput"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// previewAndConfirm previews a request that may discard traffic or has an ambiguous match. It
-// prints any resulting caution to standard error, where scripts expect it. If there is a caution
-// and standard input is a terminal, the user must confirm, unless --yes is set. It returns nil if
-// the request may proceed.
+// previewAndConfirm previews a request that may discard traffic. It prints any resulting caution to
+// standard error, where scripts expect it. If there is a caution and standard input is a terminal,
+// the user must confirm, unless --yes is set. It returns nil if the request may proceed.
 func (a *app) previewAndConfirm(ctx context.Context, p *output.Printer, f *startFlags, req *pb.PreviewRequest) error {
-	warning := userinput.MatchWarning(f.match)
 	mayDiscard := len(f.givenActionFlags()) == 0 || f.action.GetDiscard() || f.action.GetUpstream() != ""
-	if warning == "" && !mayDiscard {
+	if !mayDiscard {
 		return nil
 	}
 	var v *pb.Verdict
@@ -34,10 +31,8 @@ func (a *app) previewAndConfirm(ctx context.Context, p *output.Printer, f *start
 	}); err != nil {
 		return err
 	}
-	caution := v.GetCaution() // It includes the warning.
-	ambiguous := warning != "" && v.GetKind() != pb.VerdictKind_VERDICT_KIND_REFUSED
-	harmful := caution != "" && v.GetKind() == pb.VerdictKind_VERDICT_KIND_MITIGATED
-	if !ambiguous && !harmful {
+	caution := v.GetCaution()
+	if caution == "" || v.GetKind() != pb.VerdictKind_VERDICT_KIND_MITIGATED {
 		return nil
 	}
 	a.printNotice("caution: " + caution)

@@ -11,7 +11,6 @@ import (
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
 	"github.com/tidegate/tidegate/internal/config/spelling"
-	"github.com/tidegate/tidegate/internal/config/userinput"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -53,7 +52,6 @@ Specify --source, --match or both. The exception does not apply to traffic above
 func (a *app) exceptionAddCommand() *cobra.Command {
 	var w writeFlags
 	var start, end string
-	var yes bool
 	req := &pb.AddExceptionRequest{}
 	cmd := a.newClientCommand("add --target PREFIX --max-rate RATE --end TIME --reason TEXT", "declare a planned transfer legitimate", exceptionAddLong, exactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) (err error) {
@@ -74,18 +72,8 @@ func (a *app) exceptionAddCommand() *cobra.Command {
 			}
 			return p.ExceptionAdded(r)
 		})
-	// The question comes before the command, so that the answer does not count against --timeout.
-	add := cmd.RunE
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		warning := userinput.AlwaysTrueWarning(req.GetMatch())
-		a.printFlagWarning("--match:", warning)
-		if err := a.confirmOnTerminal(cmd.Context(), yes || warning == ""); err != nil {
-			return err
-		}
-		return add(cmd, args)
-	}
 	f := cmd.Flags()
-	f.BoolVar(&yes, "yes", false, "do not ask for confirmation of a condition that is always true")
+	f.Bool("yes", false, "has no effect, because the command asks no question")
 	f.StringSliceVar(&req.Targets, "target", nil, "destination addresses or prefixes of one customer"+mandatorySuffix)
 	f.StringSliceVar(&req.Sources, "source", nil, "source addresses or prefixes (default: any)")
 	f.StringVar(&req.Match, "match", "", "packets to match; see tidegate help match (default: all)")

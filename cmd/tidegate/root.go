@@ -35,7 +35,6 @@ func (a *app) rootCommand() *cobra.Command {
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
 			a.defaultToLocalNode()
 			a.timeoutGiven = cmd.Flags().Changed("timeout")
-			cmd.Flags().Visit(a.warnOfAmbiguousRate)
 			return checkMandatoryFlags(cmd)
 		},
 	}

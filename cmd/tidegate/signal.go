@@ -13,7 +13,6 @@ import (
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
 	"github.com/tidegate/tidegate/internal/config/spelling"
-	"github.com/tidegate/tidegate/internal/config/userinput"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -86,10 +85,6 @@ func (f *signalFlags) buildSignal(a *app, p *output.Printer) (*pb.Signal, error)
 		g, err := parseSignature(text)
 		if err != nil {
 			return nil, &client.UsageError{Text: "--signature " + err.Error()}
-		}
-		if p.Format != output.Table {
-			// A table shows this warning as the verdict's caution. A script may ignore that field.
-			a.printFlagWarning("--signature:", userinput.AlwaysTrueWarning(g.GetMatch()))
 		}
 		s.Signatures = append(s.Signatures, g)
 	}

@@ -33,6 +33,9 @@ func (a *app) parseTimeFlag(flag, text string, parse func(string) (userinput.Tim
 	_, incomplete := spelling.Time(text, time.UTC)
 	_, noDuration := spelling.Duration(text)
 	switch {
+	case t.Warning != "" && (flag == "--start" || flag == "--end"):
+		// These times are stored, whereas the others only select what is shown.
+		return time.Time{}, &client.UsageError{Text: flag + ": " + t.Ambiguity().Error()}
 	case t.Warning != "":
 		a.printFlagWarning(flag, t.Warning)
 	case flag == "--since" && t.At.After(a.now()):

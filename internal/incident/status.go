@@ -2,7 +2,6 @@ package incident
 
 import (
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -13,7 +12,6 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
-	"github.com/tidegate/tidegate/policy/space"
 )
 
 // State describes whether an attack is being mitigated.

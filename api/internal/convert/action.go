@@ -9,6 +9,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/internal/config/spelling"
+	"github.com/tidegate/tidegate/internal/config/userinput"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -142,7 +143,7 @@ func (v *Violations) parseUpstreamAction(field, s string) attack.Action {
 
 // parseRateAction parses a rate limit. Its unit determines whether it limits bytes or packets.
 func (v *Violations) parseRateAction(field, s string) attack.Action {
-	bytes, packets, ok := v.ParseRate(field, s)
+	bytes, packets, ok := v.parseRate(field, s)
 	switch {
 	case !ok:
 		return attack.Action{}
@@ -155,9 +156,22 @@ func (v *Violations) parseRateAction(field, s string) attack.Action {
 	return attack.Action{}
 }
 
-// ParseRate parses a rate with a unit of bits, bytes or packets per second. At most one of bytes
-// and packets is nonzero. If s is invalid, it adds a violation and ok is false.
-func (v *Violations) ParseRate(field, s string) (bytes flowspec.BytesPerSecond, packets flowspec.PacketsPerSecond, ok bool) {
+// parseRate is like ParseMeasuredRate for a rate that a person chooses. It also refuses a spelling
+// that has two meanings.
+func (v *Violations) parseRate(field, s string) (bytes flowspec.BytesPerSecond, packets flowspec.PacketsPerSecond, ok bool) {
+	if !v.AcceptOrRecordError(field, userinput.CheckRate(s, spelling.Anything)) {
+		return 0, 0, false
+	}
+	return v.ParseMeasuredRate(field, s)
+}
+
+// rateText formats a rate so that parseRate accepts it.
+func rateText(rate fmt.Stringer) string { return userinput.UnambiguousRate(rate.String()) }
+
+// ParseMeasuredRate parses a rate with a unit of bits, bytes or packets per second, as a program
+// prints it. At most one of bytes and packets is nonzero. If s is invalid, it adds a violation and
+// ok is false.
+func (v *Violations) ParseMeasuredRate(field, s string) (bytes flowspec.BytesPerSecond, packets flowspec.PacketsPerSecond, ok bool) {
 	_, unit, err := spelling.Rate(s, spelling.Anything)
 	if !v.AcceptOrRecordError(field, err) {
 		return 0, 0, false
@@ -216,9 +230,9 @@ func actionProto(a attack.Action) *pb.Action {
 	case attack.Discard:
 		out.Discard = true
 	case attack.RateLimit:
-		out.Rate = a.Rate.String()
+		out.Rate = rateText(a.Rate)
 	case attack.RateLimitPackets:
-		out.Rate = a.Packets.String()
+		out.Rate = rateText(a.Packets)
 	case attack.Redirect:
 		out.Redirect = a.Target.String()
 	case attack.RedirectIP:

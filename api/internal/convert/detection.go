@@ -1,8 +1,11 @@
 package convert
 
 import (
+	"cmp"
+
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/config/spelling"
+	"github.com/tidegate/tidegate/internal/config/userinput"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -23,7 +26,7 @@ func (v *Violations) parseMinPackets(field, text string) flowspec.PacketsPerSeco
 		return 0
 	}
 	packets, err := spelling.Measured(text, spelling.Packets)
-	v.AcceptOrRecordError(field, err)
+	v.AcceptOrRecordError(field, cmp.Or(err, userinput.CheckRate(text, spelling.Packets)))
 	return flowspec.PacketsPerSecond(packets)
 }
 
@@ -34,10 +37,10 @@ func detectionProto(d *inventory.Detection) *pb.DetectionSettings {
 	}
 	out := &pb.DetectionSettings{Mode: string(d.Mode), Trusted: PrefixText(d.Trusted)}
 	if d.MinRate != 0 {
-		out.MinRate = d.MinRate.String()
+		out.MinRate = rateText(d.MinRate)
 	}
 	if d.MinPackets != 0 {
-		out.MinPackets = d.MinPackets.String()
+		out.MinPackets = rateText(d.MinPackets)
 	}
 	return out
 }

@@ -351,13 +351,13 @@ func customerProto(x *inventory.Customer) *pb.Customer {
 		ConnectionCapacity: uint32(x.ConnectionCapacity),
 	}
 	if x.Capacity != 0 {
-		out.Capacity = x.Capacity.String()
+		out.Capacity = rateText(x.Capacity)
 	}
 	if x.PacketCapacity != 0 {
-		out.PacketCapacity = x.PacketCapacity.String()
+		out.PacketCapacity = rateText(x.PacketCapacity)
 	}
 	if x.Circuit != (inventory.Circuit{}) {
-		out.Circuit = &pb.Circuit{Name: x.Circuit.Name, Capacity: x.Circuit.Capacity.String()}
+		out.Circuit = &pb.Circuit{Name: x.Circuit.Name, Capacity: rateText(x.Circuit.Capacity)}
 	}
 	if m := x.Mail; len(m.To) > 0 || m.Language != "" || m.QuietHours != "" {
 		out.Mail = &pb.Mail{To: m.To, Language: m.Language, QuietHours: m.QuietHours}

@@ -34,8 +34,7 @@ func StartRequest(v *Violations, in *pb.StartRequest) *decide.StartRequest {
 	}
 	family := space.FamilyOfFirst(out.Targets)
 	texts := userinput.SplitMatches(in.GetMatch())
-	if doubt := userinput.SemicolonWarning(in.GetMatch()); doubt != "" && strings.TrimSpace(texts[len(texts)-1]) == "" {
-		v.Add("match", "it ends with a semicolon", doubt)
+	if !v.AcceptOrRecordError("match", userinput.CheckSemicolons(in.GetMatch())) {
 		texts = texts[:1]
 	}
 	if len(texts) > decide.MaxOrderedMatches {
@@ -127,6 +126,8 @@ func (v *Violations) parseMatch(field, s string, family flowspec.Family) flowspe
 			fix = fmt.Sprintf("for one rule with all conditions, write %q", one)
 		}
 		v.Add(field, problem, fix)
+	} else {
+		v.AcceptOrRecordError(field, userinput.CheckConditions(m))
 	}
 	// A source prefix of /0 restricts nothing, so the safeguards must treat the rule like one
 	// without a source.

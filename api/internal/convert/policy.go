@@ -58,7 +58,7 @@ func (v *Violations) parseOptionalBitRate(field, s string) flowspec.BytesPerSeco
 	if s == "" {
 		return 0
 	}
-	r, packets, ok := v.ParseRate(field, s)
+	r, packets, ok := v.parseRate(field, s)
 	if ok && packets > 0 {
 		v.Add(field, Quote(s)+" is a packet rate", "write a bit rate, such as 500Mbps")
 	}
@@ -71,7 +71,7 @@ func (v *Violations) parseOptionalPacketRate(field, s string) flowspec.PacketsPe
 	if s == "" {
 		return 0
 	}
-	bytes, r, ok := v.ParseRate(field, s)
+	bytes, r, ok := v.parseRate(field, s)
 	if ok && bytes > 0 {
 		v.Add(field, Quote(s)+" is not a packet rate", "write a packet rate such as 100kpps")
 	}
@@ -94,10 +94,10 @@ func policyProto(x *inventory.Policy) *pb.Policy {
 		out.Quiet = DurationProto(x.Quiet)
 	}
 	if x.MinRate != 0 {
-		out.MinRate = x.MinRate.String()
+		out.MinRate = rateText(x.MinRate)
 	}
 	if x.MinPackets != 0 {
-		out.MinPackets = x.MinPackets.String()
+		out.MinPackets = rateText(x.MinPackets)
 	}
 	if x.Lifetime != 0 {
 		out.Lifetime = DurationProto(x.Lifetime)

@@ -39,7 +39,7 @@ func scrubberProto(x *inventory.Scrubber) *pb.Scrubber {
 		check.HoldDown = DurationProto(x.HealthCheck.HoldDown)
 	}
 	return &pb.Scrubber{
-		Name: x.Name, Ipv4: scrubberTargetProto(x.IPv4), Ipv6: scrubberTargetProto(x.IPv6), Capacity: x.Capacity.String(),
+		Name: x.Name, Ipv4: scrubberTargetProto(x.IPv4), Ipv6: scrubberTargetProto(x.IPv6), Capacity: rateText(x.Capacity),
 		HealthCheck: check, Disabled: x.Disabled, Note: x.Note,
 	}
 }

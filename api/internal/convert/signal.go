@@ -45,6 +45,9 @@ func (v *Violations) ParseSignal(source string, in *pb.Signal) attack.Signal {
 		PartOf:                   in.GetPartOf(),
 		RenewOnly:                in.GetRenewOnly(),
 	}
+	if problem := in.GetUnreadable(); problem != "" {
+		v.Add("unreadable", attack.TruncateExplanation(problem), "correct the detector's message")
+	}
 	if in.GetListOnly() {
 		out.Surge = true
 		out.RenewOnly = false

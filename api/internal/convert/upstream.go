@@ -1,12 +1,14 @@
 package convert
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/community"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/config/spelling"
+	"github.com/tidegate/tidegate/internal/config/userinput"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -59,7 +61,7 @@ func (v *Violations) parseCapacity(field, s string) flowspec.BytesPerSecond {
 		return 0
 	}
 	bits, err := spelling.Measured(s, spelling.Bits)
-	v.AcceptOrRecordError(field, err)
+	v.AcceptOrRecordError(field, cmp.Or(err, userinput.CheckRate(s, spelling.Bits)))
 	return flowspec.BytesPerSecond(bits / 8)
 }
 
@@ -101,7 +103,7 @@ func upstreamProto(x *inventory.Upstream) *pb.Upstream {
 		MergeRules: x.MergeRules, Diverts: PrefixText(x.Diverts),
 	}
 	if x.Capacity != 0 {
-		out.Capacity = x.Capacity.String()
+		out.Capacity = rateText(x.Capacity)
 	}
 	for _, r := range x.Routers {
 		out.Routers = append(out.Routers, &pb.UpstreamRouter{Router: r.Router, Neighbour: r.Neighbour, Interface: r.Interface, Snmp: r.SNMP})

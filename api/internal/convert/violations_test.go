@@ -7,7 +7,7 @@ import "testing"
 // other packages.
 func TestParseErrorsBecomeReadableViolations(t *testing.T) {
 	target := func(v *Violations, s string) { v.parseRouteTarget("f", s) }
-	rate := func(v *Violations, s string) { v.ParseRate("f", s) }
+	rate := func(v *Violations, s string) { v.parseRate("f", s) }
 	address := func(v *Violations, s string) { v.ParseAddress("f", s) }
 	tests := []struct {
 		read        func(*Violations, string)

@@ -2,7 +2,6 @@ package userinput
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -22,11 +21,10 @@ var separator = spelling.Pattern(`;(?i:\s*or\s)?`)
 // SplitMatches splits a text into its alternative matches.
 func SplitMatches(text string) []string { return separator().Split(text, maxMatches) }
 
-// JoinMatches joins alternative matches of one address family into a text for which
-// SemicolonWarning returns no warning. If necessary, it prefixes each match with the family. It
-// does not use "or", because nodes of earlier versions reject that.
+// JoinMatches joins alternative matches of one address family into a text that CheckSemicolons
+// accepts. If necessary, it prefixes each match with the family.
 func JoinMatches(family flowspec.Family, matches []string) string {
-	if text := strings.Join(matches, "; "); SemicolonWarning(text) == "" {
+	if text := strings.Join(matches, "; "); CheckSemicolons(text) == nil {
 		return text
 	}
 	word := strings.ToLower(family.String()) + " "
@@ -44,17 +42,10 @@ func JoinIntoOneMatch(text string) string {
 	return joined
 }
 
-// MatchWarning returns the warnings of AlwaysTrueWarning and SemicolonWarning as one text. It
-// returns "" if there are none.
-func MatchWarning(text string) string {
-	warnings := []string{AlwaysTrueWarning(text), SemicolonWarning(text)}
-	return strings.Join(slices.DeleteFunc(warnings, func(w string) bool { return w == "" }), "; ")
-}
-
-// SemicolonWarning returns a warning if the user may have meant alternative matches as conditions
-// of one rule. That is the case if two adjacent matches would also be valid as a single match and
-// have no "or" between them. Otherwise it returns "".
-func SemicolonWarning(text string) string {
+// CheckSemicolons returns a *spelling.Error if the user may have meant alternative matches as
+// conditions of one rule. That is the case if two adjacent matches would also be valid as a single
+// match, and have no "or" between them.
+func CheckSemicolons(text string) error {
 	all := trimmedMatches(text)
 	separators := separator().FindAllString(text, maxMatches)
 	matches := SplitMatches(text)
@@ -66,11 +57,12 @@ func SemicolonWarning(text string) string {
 		if one == "" {
 			one = strings.Join(trimmedMatches(matches[i]+";"+matches[i+1]), " ")
 		}
-		return fmt.Sprintf("a semicolon means OR, so these are %d separate matches, and %q alone is enough. "+
-			"To combine conditions in one rule, write %q. For separate rules, write %q",
-			len(all), strings.TrimSpace(matches[i]), one, strings.Join(all, "; or "))
+		return &spelling.Error{
+			Problem: "the semicolon is ambiguous: it may join the conditions of one rule, or separate rules",
+			Fix:     fmt.Sprintf("for one rule, write %q; for separate rules, write %q", one, strings.Join(all, "; or ")),
+		}
 	}
-	return ""
+	return nil
 }
 
 // formSingleMatch reports whether two valid matches are also valid when joined into one. They are

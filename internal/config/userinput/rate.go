@@ -2,10 +2,10 @@ package userinput
 
 import (
 	"fmt"
+	"strconv"
 	"strings"
 
 	"github.com/tidegate/tidegate/internal/config/spelling"
-	"github.com/tidegate/tidegate/internal/lib/format"
 )
 
 //nolint:gochecknoglobals // Compiled once, and never written to.
@@ -21,30 +21,48 @@ var (
 // was probably meant as Mbit/s.
 const minPlausibleRate = 1e6
 
-// RateWarning returns a warning if text is a valid rate that may not mean what the user intended.
-// The argument field specifies the default unit of the field that holds the rate. It returns "" if
-// the text is unambiguous or invalid.
-func RateWarning(text string, field spelling.Unit) string {
+// CheckRate returns a *spelling.Error if text is a valid rate that people write with two meanings.
+// The error says how to write each. The argument field is the unit of a rate that has none.
+// CheckRate returns nil for an invalid rate, which its parser reports.
+func CheckRate(text string, field spelling.Unit) error {
 	text = strings.TrimSpace(text)
 	value, unit, err := spelling.Rate(text, field)
 	if err != nil || value == 0 {
-		return ""
+		return nil
 	}
-	var advice string
+	ambiguous := func(why, one, other string) error {
+		return &spelling.Error{
+			Problem: strconv.Quote(spelling.Short(text)) + " is ambiguous: " + why,
+			Fix:     fmt.Sprintf("write %s or %s", spelling.Short(one), spelling.Short(other)),
+		}
+	}
+	if m := dotAsThousandsSeparator().FindStringSubmatch(text); m != nil {
+		return ambiguous("the point may mark decimals or thousands", UnambiguousRate(text), m[1]+m[2]+m[3])
+	}
 	if _, err := spelling.Number(text); err == nil && unit == spelling.Bits && value < minPlausibleRate {
-		advice = "it has no unit, so for megabits write " + text + "Mbps"
-	} else if m := dotAsThousandsSeparator().FindStringSubmatch(text); m != nil {
-		advice = "if the point separates thousands, write " + m[1] + m[2] + m[3]
-	} else if m := amountOfBytes().FindStringSubmatch(text); m != nil {
-		advice = "B means bytes, so for bits write " + m[1] + "bps"
-	} else {
-		return ""
+		return ambiguous("it has no unit", text+"bps", text+"Mbps")
 	}
-	if unit == spelling.Packets {
-		return fmt.Sprintf("%q is read as %.0f packets per second; %s", text, value, advice)
+	if m := amountOfBytes().FindStringSubmatch(text); m != nil {
+		return ambiguous("it may mean bits or bytes", m[1]+"bps", m[1]+"B/s")
 	}
-	if unit == spelling.Bytes {
-		value *= 8
+	return nil
+}
+
+// UnambiguousRate rewrites a rate whose point marks decimals, so that the point cannot be taken for
+// a thousands separator. For example, 2.048Mbps becomes 2048kbps. Rates that tidegate prints for
+// use as input must pass through it.
+func UnambiguousRate(text string) string {
+	m := dotAsThousandsSeparator().FindStringSubmatch(text)
+	if m == nil {
+		return text
 	}
-	return fmt.Sprintf("%q is read as %s; %s", text, format.Rate(value), advice)
+	whole, decimals, unit := m[1], m[2], m[3]
+	if short := strings.TrimRight(decimals, "0"); short != decimals {
+		return strings.TrimSuffix(whole+"."+short, ".") + unit
+	}
+	smaller := strings.NewReplacer("Tb", "Gb", "Gb", "Mb", "Mb", "kb", "kb", "b", "Tp", "Gp", "Gp", "Mp", "Mp", "kp", "kp", "p").Replace(unit)
+	if smaller == unit {
+		return whole + "." + decimals + "0" + unit
+	}
+	return whole + decimals + smaller
 }

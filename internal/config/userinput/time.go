@@ -2,6 +2,7 @@ package userinput
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -107,6 +108,15 @@ func (c Clock) ParseTimeOrDuration(text string) (Time, error) {
 			text, d, t.At.Format(Layout), strings.TrimSuffix(m[0], m[2]))
 	}
 	return t, nil
+}
+
+// Ambiguity returns the warning about t as an error, or nil if there is none. A time that is to be
+// stored must not be ambiguous.
+func (t Time) Ambiguity() error {
+	if t.Warning == "" {
+		return nil
+	}
+	return errors.New("the time is ambiguous: " + t.Warning)
 }
 
 // Interpretation returns a sentence for the user that states that text was parsed as the time t.

@@ -3,6 +3,5 @@
 // syntax of single values. The CLI, the web UI, the API and the parsers of configuration files call
 // it.
 //
-// Ambiguous input that an earlier version accepted keeps its meaning, but produces a warning. The
-// warning states how the input is interpreted, and how to write the other meaning.
+// Input that has two meanings is refused with a *spelling.Error, which says how to write each.
 package userinput

@@ -22,6 +22,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidegate/tidegate/internal/config/spelling"
+	"github.com/tidegate/tidegate/internal/config/userinput"
 	"github.com/tidegate/tidegate/internal/importer"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -307,7 +308,7 @@ func (r *reader) readCapacities(all []tenant) {
 			if rate, err := importer.ParseCapacity(fmt.Sprint(value), title, mark); err != nil {
 				complain("tenant "+t.Name, "%v, or set --capacity cf.%s:UNIT", err, name)
 			} else if rate > 0 {
-				r.Customer(id).Capacity = rate.String()
+				r.Customer(id).Capacity = userinput.UnambiguousRate(rate.String())
 			}
 		}
 	}

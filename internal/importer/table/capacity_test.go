@@ -15,8 +15,8 @@ func TestReadParsesCapacityNotations(t *testing.T) {
 	// 1000, and is accepted only if the other cells show which mark the column uses for decimals.
 	for _, row := range []struct{ title, cells, want string }{
 		{"Capacity (Mbps)", "1.000|1,000|100", "100Mbps"},
-		{"Capacity (Mbps)", "1.000|2,5|2,048", "1Gbps 2.5Mbps 2.048Mbps"},
-		{"Capacity (Mbps)", "1,000|2.5|2.048", "1Gbps 2.5Mbps 2.048Mbps"},
+		{"Capacity (Mbps)", "1.000|2,5|2,048", "1Gbps 2.5Mbps 2048kbps"},
+		{"Capacity (Mbps)", "1,000|2.5|2.048", "1Gbps 2.5Mbps 2048kbps"},
 		{"Capacity (kbps)", "10.000|1.000.000", "10Mbps 1Gbps"},
 		{"Capacity (Mbps)", "1.000|2,5|3.5", "2.5Mbps 3.5Mbps"},
 		{"Capacity", "1.000 Mbit/s|500 Mbps|2x1.000M", "500Mbps"},

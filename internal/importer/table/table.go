@@ -569,7 +569,7 @@ func (r *reader) setCapacity(id string, c *column, value cell, place string) {
 			r.Guessf(importer.LargestCapacity, place, "%s has the capacities %s and %s; the larger one is used", id, before, rate)
 		}
 		r.capacities[id] = max(before, rate)
-		r.Customer(id).Capacity = r.capacities[id].String()
+		r.Customer(id).Capacity = userinput.UnambiguousRate(r.capacities[id].String())
 	}
 }
 

@@ -198,8 +198,11 @@ type Signal struct {
 	OutrunsRules bool `protobuf:"varint,47,opt,name=outruns_rules,json=outrunsRules,proto3" json:"outruns_rules,omitempty"`
 	// The IDs of exceptions whose bounds or sources the traffic exceeds, at most 1,000. They do not apply to this signal.
 	ExceededExceptions []string `protobuf:"bytes,60,rep,name=exceeded_exceptions,json=exceededExceptions,proto3" json:"exceeded_exceptions,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// Set by a gateway that could not read the detector's description of the packets: one line that says why. The signal is
+	// refused as malformed, and its attack is listed as one without a rule. Set renew_only too, so that older nodes start nothing.
+	Unreadable    string `protobuf:"bytes,61,opt,name=unreadable,proto3" json:"unreadable,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Signal) Reset() {
@@ -468,6 +471,13 @@ func (x *Signal) GetExceededExceptions() []string {
 		return x.ExceededExceptions
 	}
 	return nil
+}
+
+func (x *Signal) GetUnreadable() string {
+	if x != nil {
+		return x.Unreadable
+	}
+	return ""
 }
 
 // Proposal is rules with one action that may cost legitimate traffic, and their estimated outcome.
@@ -1562,7 +1572,7 @@ const file_tidegate_v1_signal_proto_rawDesc = "" +
 	"\x18tidegate/v1/signal.proto\x12\vtidegate.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1egoogle/protobuf/wrappers.proto\x1a\x1ctidegate/v1/mitigation.proto\"-\n" +
 	"\x05Range\x12\x10\n" +
 	"\x03low\x18\x01 \x01(\rR\x03low\x12\x12\n" +
-	"\x04high\x18\x02 \x01(\rR\x04high\"\xd4\n" +
+	"\x04high\x18\x02 \x01(\rR\x04high\"\xf4\n" +
 	"\n" +
 	"\x06Signal\x12\x1b\n" +
 	"\tattack_id\x18\x01 \x01(\tR\battackId\x12\x10\n" +
@@ -1606,7 +1616,10 @@ const file_tidegate_v1_signal_proto_rawDesc = "" +
 	"!measured_capacity_bits_per_second\x18- \x01(\x01R\x1dmeasuredCapacityBitsPerSecond\x12\x1b\n" +
 	"\tlist_only\x18. \x01(\bR\blistOnly\x12#\n" +
 	"\routruns_rules\x18/ \x01(\bR\foutrunsRules\x12/\n" +
-	"\x13exceeded_exceptions\x18< \x03(\tR\x12exceededExceptions\"\xfb\x02\n" +
+	"\x13exceeded_exceptions\x18< \x03(\tR\x12exceededExceptions\x12\x1e\n" +
+	"\n" +
+	"unreadable\x18= \x01(\tR\n" +
+	"unreadable\"\xfb\x02\n" +
 	"\bProposal\x12\x18\n" +
 	"\amatches\x18\x01 \x03(\tR\amatches\x121\n" +
 	"\x15limit_bits_per_second\x18\x02 \x01(\x01R\x12limitBitsPerSecond\x12'\n" +
