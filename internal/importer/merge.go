@@ -23,8 +23,6 @@ type merger struct {
 	*Collection
 	// ownedLinks holds the links that the source assigns to a customer.
 	ownedLinks bart.Lite
-	// space holds the addresses of all official prefixes in the source.
-	space *netipx.IPSet
 }
 
 // newMerger returns a merger for c, whose prefixes must have been assigned to its customers.
@@ -35,11 +33,6 @@ func newMerger(c *Collection) *merger {
 			m.ownedLinks.Insert(netip.MustParsePrefix(l.GetPrefix()))
 		}
 	}
-	var space netipx.IPSetBuilder
-	for p := range c.official {
-		space.AddPrefix(p)
-	}
-	m.space, _ = space.IPSet() // IPSet fails only for invalid prefixes.
 	return m
 }
 
@@ -179,6 +172,11 @@ func (m *merger) mergeOfficial(out, n *pb.Customer) {
 	hasOtherSource := slices.ContainsFunc(out.GetTags(), func(t string) bool { return isSourceTag(t) && t != tag })
 	replaces := len(n.GetOfficial()) > 0 && slices.Contains(out.GetTags(), tag) && !hasOtherSource
 	place := "customer " + out.GetId()
+	var addresses netipx.IPSetBuilder
+	for _, text := range n.GetOfficial() {
+		addresses.AddPrefix(netip.MustParsePrefix(text))
+	}
+	imported, _ := addresses.IPSet() // IPSet fails only for invalid prefixes.
 	var official, kept, removed []string
 	have := map[string]bool{}
 	for _, text := range out.GetOfficial() {
@@ -194,7 +192,7 @@ func (m *merger) mergeOfficial(out, n *pb.Customer) {
 				"to keep it official, put it in a column titled Official, or in NetBox select it with --official", p)
 			continue
 		case replaces:
-			if !m.space.ContainsPrefix(p) {
+			if !imported.ContainsPrefix(p) {
 				removed = append(removed, text)
 			}
 			continue

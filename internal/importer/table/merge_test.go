@@ -108,6 +108,9 @@ func TestImportKeepsWhatItsSourceLacks(t *testing.T) {
 			{"crm", "id;prefix\na;203.0.113.0/24", "", "--accept removals"},
 			{"crm", "id;prefix\na;203.0.113.0/24", importer.Removals, "a 1Gbps 203.0.113.0/24"},
 		}},
+		{"a removed prefix inside another customer's", imported, []step{
+			{"crm", "id;prefix\na;203.0.113.0/24\nb;192.0.0.0/22", "", "--accept removals"},
+		}},
 		{"a prefix that moves", imported, []step{
 			{"crm", "id;prefix\na;203.0.113.0/24\nb;192.0.2.0/24", "", "a 203.0.113.0/24 b 192.0.2.0/24"},
 		}},
