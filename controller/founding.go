@@ -164,7 +164,7 @@ func (c *Controller) waitingReason(r *raftRuntime) string {
 	switch obstacles := c.obstacles.Load(); {
 	case !c.mayCampaign() && obstacles != nil:
 		return "restored, and waiting for all members to be restored and started: " + *obstacles +
-			"; if one is lost for good, restore the others again with --members config"
+			"; if one is lost for good, list the others in their config files, and restore them again with --members config"
 	case !c.admission.pending.Load():
 		return ""
 	case r.raft.CurrentTerm() > 0:

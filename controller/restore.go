@@ -51,6 +51,9 @@ const (
 type RestoreOptions struct {
 	Members MemberSource
 	Old     OldData // zero if the node has none
+	// Joined is true if the config file is that of a node that joins a cluster. Such a file need
+	// not list the other members.
+	Joined bool
 }
 
 // Restored describes the result of Controller.Restore.
@@ -120,6 +123,9 @@ func (c *Controller) restoredMembers(backup *policy.State, opts RestoreOptions) 
 	}
 	members := saved
 	switch {
+	case opts.Members == MembersFromConfig && opts.Joined && len(configured) == 1:
+		return unclear("the config file has join: true and lists only this node, which would then run alone " +
+			"(list all members, or remove join: true)")
 	case opts.Members == MembersFromConfig || len(saved) == 0 || isSameSingleNode:
 		members = configured
 	case opts.Members == MembersFromBackup && isSaved(c.self):
@@ -130,9 +136,19 @@ func (c *Controller) restoredMembers(backup *policy.State, opts RestoreOptions) 
 	case slices.ContainsFunc(configured, isNew):
 		return unclear("the config file has other names or addresses")
 	}
+	old := opts.Old.since(backup)
+	if opts.Members != "" || old == nil {
+		return members, nil
+	}
 	for _, m := range members {
-		if old := opts.Old.since(backup); opts.Members == "" && old != nil && wasRemoved(old, m.ID) {
+		if wasRemoved(old, m.ID) {
 			return unclear(m.ID + " was removed after the backup")
+		}
+	}
+	for _, later := range membersOf(old) {
+		// Members that the restore leaves out could go on as a second cluster.
+		if !slices.ContainsFunc(slices.Concat(saved, members), func(m Member) bool { return m.ID == later.ID }) {
+			return unclear(later.ID + " joined after the backup")
 		}
 	}
 	return members, nil

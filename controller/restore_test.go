@@ -199,6 +199,7 @@ func TestRestoredMembers(t *testing.T) {
 	for _, tt := range []struct {
 		name, backup, config, since string
 		source                      MemberSource
+		joined                      bool
 		want                        string // empty for ErrMembersUnclear
 	}{
 		{name: "the file lists only the node", backup: "n1 n2 n3", config: "n1", want: "n1 n2 n3"},
@@ -212,10 +213,13 @@ func TestRestoredMembers(t *testing.T) {
 		{name: "another node has moved", backup: "n1 n2", config: "n1 n2@new"},
 		{name: "the backup on request", backup: "n1 n2", config: "n1 n2@new", source: MembersFromBackup, want: "n1 n2"},
 		{name: "a member was removed since", backup: "n1 n2 n3", config: "n1", since: "n1 n2"},
+		{name: "members joined since", backup: "n1", config: "n1", since: "n1 n2 n3"},
+		{name: "the later members on request", backup: "n1", config: "n1 n2 n3", since: "n1 n2 n3", source: MembersFromConfig, want: "n1 n2 n3"},
+		{name: "a joined node lists only itself", backup: "n1 n2 n3", config: "n1", source: MembersFromConfig, joined: true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			backup := change(change(empty, "gone"), tt.backup)
-			opts := RestoreOptions{Members: tt.source}
+			opts := RestoreOptions{Members: tt.source, Joined: tt.joined}
 			if tt.since != "" {
 				opts.Old.State = change(backup, tt.since)
 			}

@@ -89,7 +89,7 @@ func Restore(cfg Config, version string, req RestoreRequest, log *slog.Logger) (
 	if err != nil {
 		return out, err
 	}
-	out.Restored, err = c.Restore(req.Backup, controller.RestoreOptions{Members: req.Members, Old: old})
+	out.Restored, err = c.Restore(req.Backup, controller.RestoreOptions{Members: req.Members, Old: old, Joined: cfg.Cluster.Join})
 	if err = errors.Join(err, c.Close()); err != nil {
 		return out, err
 	}
