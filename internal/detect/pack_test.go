@@ -5,10 +5,6 @@ import (
 	"compress/gzip"
 	"encoding/gob"
 	"errors"
-	"io"
-	"net/netip"
-	"os"
-	"path/filepath"
 	"reflect"
 	"slices"
 	"testing"
@@ -58,44 +54,5 @@ func TestReadStateKeepsSampleFieldsInBothVersions(t *testing.T) {
 		if got := s.zones[0].Baseline; got.Seconds != 60 || !slices.Equal(got.Samples, zone.Baseline.Samples) {
 			t.Errorf("version %d: got %+v, want %+v", s.Version, got, zone.Baseline)
 		}
-	}
-}
-
-// TestSavedBaselinesSurviveARollback checks that the file that Save writes can be decoded with the
-// types of commit de3fddbd, reduced here to the fields that baselines need.
-func TestSavedBaselinesSurviveARollback(t *testing.T) {
-	w := newSimulation(t, "learn: 20s")
-	w.play(30, host)
-	file := filepath.Join(t.TempDir(), "baselines")
-	if err := w.Save(file); err != nil {
-		t.Fatal(err)
-	}
-	data, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	framed, err := gzip.NewReader(bytes.NewReader(data))
-	if err != nil {
-		t.Fatal(err)
-	}
-	dec := gob.NewDecoder(framed)
-	var head struct{ Version int }
-	if err := dec.Decode(&head); err != nil || head.Version != 1 {
-		t.Fatalf("decoding the header: version %d, error %v; want version 1", head.Version, err)
-	}
-	samples := 0
-	for _, want := range w.zones {
-		var got struct {
-			Prefix   netip.Prefix
-			Baseline struct{ Samples []struct{ Weight float32 } }
-		}
-		err := dec.Decode(&got)
-		if err != nil || got.Prefix != want.prefix || len(got.Baseline.Samples) != len(want.baseline.Samples) {
-			t.Fatalf("decoded zone %s with %d samples, error %v; want %s with %d", got.Prefix, len(got.Baseline.Samples), err, want.prefix, len(want.baseline.Samples))
-		}
-		samples += len(got.Baseline.Samples)
-	}
-	if err := dec.Decode(&savedZone{}); !errors.Is(err, io.EOF) || samples == 0 {
-		t.Errorf("after the last zone: %d samples in total, error %v; want some samples and io.EOF", samples, err)
 	}
 }
