@@ -310,8 +310,10 @@ func checkEnding(t *testing.T, w *world) {
 		case m.Phase == policy.Ending && (m.EndsAt.After(m.Expires) || m.EndsAt.Sub(w.now) > 8*m.Quiet):
 			t.Fatalf("M%d: EndsAt = %s, want at most Expires (%s) and at most 8 hold-down times from now", m.ID, m.EndsAt, m.Expires)
 		}
-		for i := range m.Rules {
-			rules[m.Action.Key(&m.Rules[i])] = true
+		for step := range m.InForce { // A discard stays beside a later blackhole.
+			for i := range step.Rules {
+				rules[step.Action.Key(&step.Rules[i])] = true
+			}
 		}
 	}
 	n := 0
