@@ -102,8 +102,10 @@ func withUnusedIDs(s, old *policy.State, now time.Time) (*policy.State, error) {
 	var used policy.MetaRecord
 	if old != nil {
 		for r := range old.Records() {
-			used = *r.(*policy.MetaRecord) //nolint:forcetypeassert // It is always the first record.
-			break
+			if meta, ok := r.(*policy.MetaRecord); ok { // It is the first record.
+				used = *meta
+				break
+			}
 		}
 	}
 	return policy.Restore(func(yield func(policy.Record, error) bool) {
