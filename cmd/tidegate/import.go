@@ -239,20 +239,28 @@ func (a *app) importNetBoxCommand() *cobra.Command {
 	return c
 }
 
-// runImport calls the function read to collect the data of an import source, and merges the data
-// with the existing documents. Depending on the flags, it prints, writes or applies the result.
-// Warnings go to standard error.
-func (a *app) runImport(ctx context.Context, p *output.Printer, f *importFlags, read func(known []*pb.Document) (*importer.Collection, error)) error {
+// validate checks the name of the source, and the combination of flags.
+func (f *importFlags) validate(hasServer bool) error {
 	if !importer.IsValidSourceName(f.source) {
 		return &client.UsageError{Text: fmt.Sprintf("--source %q is not a valid name; "+
 			"use letters, digits, dots, dashes and underscores, starting with a letter or digit", f.source)}
 	}
-	if f.protect && (len(a.servers) == 0 || f.dir != "") {
+	if f.protect && (!hasServer || f.dir != "") {
 		return &client.UsageError{Text: "--protect changes the documents of a cluster: set --server, and omit --dir"}
 	}
 	hasConflictingFlag := f.dir != "" || f.protect
-	if f.apply && (len(a.servers) == 0 || hasConflictingFlag) {
+	if f.apply && (!hasServer || hasConflictingFlag) {
 		return &client.UsageError{Text: "--apply changes the documents of a cluster: set --server, and omit --dir and --protect"}
+	}
+	return nil
+}
+
+// runImport calls the function read to collect the data of an import source, and merges the data
+// with the existing documents. Depending on the flags, it prints, writes or applies the result.
+// Warnings go to standard error.
+func (a *app) runImport(ctx context.Context, p *output.Printer, f *importFlags, read func(known []*pb.Document) (*importer.Collection, error)) error {
+	if err := f.validate(len(a.servers) > 0); err != nil {
+		return err
 	}
 	accepted, err := f.acceptedGuesses()
 	if err != nil {
