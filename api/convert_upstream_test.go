@@ -73,7 +73,7 @@ func TestUpstreamDocumentRoundTripAndValidation(t *testing.T) {
 		want   string
 	}{
 		{"packets", func(u *pb.Upstream) { u.Capacity = "5kpps" }, `capacity: "5kpps" is a rate of packets`},
-		{"a link of 100 bits", func(u *pb.Upstream) { u.Capacity = "100" }, "capacity: 100bps is not a plausible capacity for transit circuits of a provider"},
+		{"a link of 100 bits", func(u *pb.Upstream) { u.Capacity = "100bps" }, "capacity: 100bps is not a plausible capacity for transit circuits of a provider"},
 		{"/300", func(u *pb.Upstream) { u.LongestIpv4 = 300 }, "longest_ipv4: 300 is too large"},
 		{"no protocol", func(u *pb.Upstream) { u.Classes[0].Protocol = "" }, "classes[0].protocol: the protocol is missing"},
 		{"a misspelt protocol", func(u *pb.Upstream) { u.Classes[0].Protocol = "upd" }, `classes[0].protocol: "upd" is not a protocol`},

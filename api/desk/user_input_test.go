@@ -17,9 +17,9 @@ func TestAmbiguousInputIsRefused(t *testing.T) {
 	}
 	for _, tt := range []struct{ path, field, value, want string }{
 		{"/start", "match", "proto 17; sport 123", "proto 17; or sport 123"},
-		{"/start", "match", "proto udp dport !=53|!=443", "to require all parts"},
+		{"/start", "match", "proto udp dport !=53|!=443", "holds for every value"},
 		{"/start", "rate", "8.000Mbps", "8Mbps or 8000Mbps"},
-		{"/exceptions", "match", "proto udp dport !=53|!=443", "to require all parts"},
+		{"/exceptions", "match", "proto udp dport !=53|!=443", "holds for every value"},
 		{"/exceptions", "rate", "8000", "8000bps or 8000Mbps"},
 		{"/exceptions", "end", "tomorrow", "not included"},
 	} {

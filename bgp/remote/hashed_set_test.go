@@ -340,6 +340,7 @@ func TestStatusFromOlderSpeakerIsDecoded(t *testing.T) {
 	if err := d.Decode(&want); err != nil {
 		t.Fatalf("decoding the old status as JSON: %v; want wanted.Status to keep every field that older speakers send", err)
 	}
+	want.Sessions[0].Router.Password = "text" // JSON omits this field.
 	got, err := unpackStatus(sent)
 	if err != nil {
 		t.Fatal(err)
