@@ -309,8 +309,15 @@ func TestOutputHasNoDuplicateSentences(t *testing.T) {
 	all := allCards(t)
 	maps.Copy(all, allGoldenCases())
 	list := &pb.ListAttacksResponse{}
+	listed := map[string]bool{} // The histories of several builds hold the same attack.
 	for _, s := range allSummaries(t) {
-		list.Attacks = append(list.Attacks, s.GetAttack())
+		row := renderTable(t, Printer{}, func(p *Printer) error {
+			return p.Attacks(&pb.ListAttacksResponse{Attacks: []*pb.Attack{s.GetAttack()}})
+		})
+		if !listed[row] {
+			listed[row] = true
+			list.Attacks = append(list.Attacks, s.GetAttack())
+		}
 	}
 	all["list of all attacks"] = func(p *Printer) error { return p.Attacks(list) }
 	for name, show := range all {
