@@ -3,7 +3,6 @@ package upgrade
 import (
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -21,24 +20,12 @@ var (
 	builds      = []build{
 		{"ace80b3", 2}, {"ba5567d7", 3}, {"de3fddbd", 4}, {"df2c70f9", 5}, {"3952a20a", 6}, {"265e2f47", 7}, {"c57adb1d", 8},
 	}
-	// partlyRecorded lists the builds that lack the fixtures overlap, fastnetmon, rules.txt and the
-	// files of "tidegate init".
-	partlyRecorded = []string{"265e2f47"}
 )
 
 // eachBuild runs test as a subtest for each build.
 func eachBuild(t *testing.T, test func(*testing.T, build)) {
 	for _, b := range builds {
 		t.Run(b.commit, func(t *testing.T) { test(t, b) })
-	}
-}
-
-// eachRecordedBuild runs test as a subtest for each build that has all fixtures.
-func eachRecordedBuild(t *testing.T, test func(*testing.T, build)) {
-	for _, b := range builds {
-		if !slices.Contains(partlyRecorded, b.commit) {
-			t.Run(b.commit, func(t *testing.T) { test(t, b) })
-		}
 	}
 }
 

@@ -20,7 +20,7 @@ func (b build) initAddress(node int) string { return fmt.Sprintf("127.97.%d.%d",
 
 // TestOldConfigFilesLoad checks that all config files of each build are read.
 func TestOldConfigFilesLoad(t *testing.T) {
-	eachRecordedBuild(t, func(t *testing.T, b build) {
+	eachBuild(t, func(t *testing.T, b build) {
 		b.record(t, recordConfig)
 		var nodes []string
 		must(t, filepath.WalkDir(b.path("config", "cluster"), func(path string, _ fs.DirEntry, err error) error {
@@ -42,7 +42,7 @@ func TestOldConfigFilesLoad(t *testing.T) {
 // build's "tidegate init" wrote, with new certificates. The collector must report to the node.
 func TestOldInitFilesStartNodeAndCollector(t *testing.T) {
 	now := currentBinary(t)
-	eachRecordedBuild(t, func(t *testing.T, b build) {
+	eachBuild(t, func(t *testing.T, b build) {
 		if b.level < 3 { // This build has no such command.
 			return
 		}

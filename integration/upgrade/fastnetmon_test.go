@@ -32,7 +32,7 @@ func (r *signalRecorder) Report(_ context.Context, in *pb.ReportRequest, _ ...gr
 // TestUnbanEndsAttacksOfEarlierBuilds checks that FastNetMon's unban ends the attacks that each
 // build stored for a ban, with the next sequence number.
 func TestUnbanEndsAttacksOfEarlierBuilds(t *testing.T) {
-	eachRecordedBuild(t, func(t *testing.T, b build) {
+	eachBuild(t, func(t *testing.T, b build) {
 		b.record(t, recordFastNetMon)
 		dir := t.TempDir()
 		must(t, os.CopyFS(dir, os.DirFS(b.path("fastnetmon", "state"))))

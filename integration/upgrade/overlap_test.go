@@ -34,7 +34,7 @@ const (
 // Its records must be complete, and neither the upgrade nor finalizing nor a restart may change a
 // rule.
 func TestUpgradeAndFinalizeKeepRules(t *testing.T) {
-	eachRecordedBuild(t, func(t *testing.T, b build) {
+	eachBuild(t, func(t *testing.T, b build) {
 		b.record(t, recordOverlap)
 		var marks raiseMarks
 		if b.level < 4 {

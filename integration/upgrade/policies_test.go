@@ -16,16 +16,12 @@ var signalVectors = []string{
 
 // TestOldPoliciesStillMitigate applies each build's tutorial inventory and default policies to a
 // new cluster, and reports an attack of each vector. The cluster must announce the rules that the
-// old build announced or, if those were not recorded, those of the last release.
+// old build announced.
 func TestOldPoliciesStillMitigate(t *testing.T) {
 	now := currentBinary(t)
 	eachBuild(t, func(t *testing.T, b build) {
 		b.record(t, recordPolicies)
-		reference := b
-		if slices.Contains(partlyRecorded, b.commit) {
-			reference = lastRelease
-		}
-		want := reference.readLines(t, "rules.txt")
+		want := b.readLines(t, "rules.txt")
 		if diff := cmp.Diff(want, rulesForSignals(t, b, now)); diff != "" {
 			t.Errorf("rules (-want from the old build +got):\n%s", diff)
 		}

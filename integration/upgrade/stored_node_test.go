@@ -23,13 +23,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/policy"
-	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
-
-// raisedLevel is the cluster level to which a leader raises an older cluster.
-const raisedLevel = 8
 
 // storedNode is the data directory of a node, together with the backup that the same build
 // made just before it stopped.
@@ -88,13 +84,10 @@ func (storedNode) lead(t *testing.T, c *controller.Controller) (_ *controller.Co
 		}
 	})
 	t.Cleanup(stop)
-	for deadline := time.Now().Add(waitTimeout); !c.Status().Leader; pollDelay(t) {
+	for deadline := time.Now().Add(waitTimeout); !c.Status().Leader || c.State().Level() < policy.LevelMin; pollDelay(t) {
 		if time.Now().After(deadline) {
-			t.Fatalf("Status() = %+v after the timeout, want Leader to be true", c.Status())
+			t.Fatalf("Status() = %+v after the timeout, want a leader at cluster level %d or above", c.Status(), policy.LevelMin)
 		}
-	}
-	if c.State().Level() < raisedLevel {
-		write(t, c, &decide.FinalizeRequest{Level: raisedLevel})
 	}
 	return c, stop
 }
@@ -120,11 +113,11 @@ func (n storedNode) checkRecords(t *testing.T, c *controller.Controller, marks r
 	})
 	var raisedAt uint64
 	for r := range c.State().AuditFrom(last.Seq + 1) {
-		if slices.Contains(r.Objects, fmt.Sprint("Level/", raisedLevel)) {
+		if slices.Contains(r.Objects, fmt.Sprint("Level/", policy.LevelMin)) {
 			raisedAt = uint64(r.Index)
 		}
 	}
-	if wantRaise := n.backup.State.Level() < raisedLevel; (raisedAt != 0) != wantRaise {
+	if wantRaise := n.backup.State.Level() < policy.LevelMin; (raisedAt != 0) != wantRaise {
 		t.Errorf("the audit log has a raise of the cluster level: %t, want %t", raisedAt != 0, wantRaise)
 	}
 	var resorted []byte
@@ -141,7 +134,7 @@ func (n storedNode) checkRecords(t *testing.T, c *controller.Controller, marks r
 		options = append(options, protocmp.IgnoreFields(&raftv1.PutDocument{}, "document"))
 	}
 	got = withoutLegacyConfidence(t, c.State(), got, marks.legacyConfidence)
-	level := uint32(max(n.backup.State.Level(), raisedLevel))
+	level := uint32(max(n.backup.State.Level(), policy.LevelMin))
 	for _, r := range want {
 		if header := r.GetHeader(); header != nil {
 			header.Level = level
