@@ -60,8 +60,8 @@ type observer struct {
 	links    map[string]*probedLink // keyed by customer ID; empty without probes
 
 	second int // current simulated second
-	// decisions records the signals and verdicts, under one scenario that is named after the
-	// capacity setting.
+	// decisions records the signals, verdicts, incidents and alerts, under one scenario that is
+	// named after the capacity setting.
 	decisions *record.Record
 }
 
@@ -99,13 +99,19 @@ func (o *observer) step(ctx context.Context, t int, now time.Time) error {
 	if err := o.pipeline.Step(ctx, now); err != nil {
 		return err
 	}
+	var labels []map[string]string
 	for _, a := range o.pipeline.Alerts() {
+		labels = append(labels, a.Labels)
 		if severity := a.Labels["severity"]; severity == page || severity == warning {
 			key := eventKey{kind: severity, id: fmt.Sprint(a.Labels), customer: a.Labels["customer"]}
 			o.recordEvent(t, key, func() string { return a.Labels["alertname"] + ": " + a.Annotations["summary"] })
 		}
 	}
-	for _, in := range o.pipeline.Incidents.Snapshot() {
+	incidents := o.pipeline.Incidents.Snapshot()
+	scenarioOf := func(string) string { return o.capacity }
+	o.decisions.AddIncidents(t, incidents, scenarioOf)
+	o.decisions.AddAlerts(t, labels, scenarioOf)
+	for _, in := range incidents {
 		if in.GetEnded() == nil {
 			o.recordIncident(t, in)
 		}

@@ -47,6 +47,8 @@ func TestShortBenchmark(t *testing.T) {
 		// The limit comes after 30 seconds, so the customer is not online yet when this run ends.
 		{"servers", "-set servers -only ^(03|21|22) -seconds 190 -no-capacity -probes answer", 0, 0},
 		{"firewall", "-set firewall -only ^(02|05|22) -seconds 190", 0, 0},
+		// These attacks stop, so that the record has the ends of incidents and pages.
+		{"endings", "-set endings -seconds 330 -probes answer", 0, 0},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()

@@ -44,6 +44,8 @@ type network struct {
 	links        map[string]*probedLink // by customer ID; nil without probes
 	pipeline     *replay.Pipeline
 	trace        *trace
+	// recordsIncidents is true if the run writes a decision record. Other runs need no alerts.
+	recordsIncidents bool
 
 	state *policy.State // cluster state from which the rule table was built
 	table judge.Table
@@ -56,6 +58,7 @@ type network struct {
 
 func newNetwork(r *run, scenarios []*traffic.Scenario, trace *trace) (*network, error) {
 	n := &network{trace: trace, delay: r.Delay, accessSwitch: export.Switch{Address: netip.MustParseAddr("127.0.0.10")}}
+	n.recordsIncidents = r.recordDir != ""
 	for _, scenario := range scenarios {
 		router, err := n.routerFor(scenario, r.Export, false)
 		if err != nil {
@@ -209,15 +212,19 @@ func (n *network) simulateSecond(ctx context.Context, second int) error {
 	for _, l := range n.links {
 		l.appendProbeResults(second)
 	}
-	n.recordIncidents()
+	incidents := n.pipeline.Incidents.Snapshot()
+	n.tellMeters(incidents)
+	if n.recordsIncidents {
+		n.trace.recordIncidents(incidents, n.pipeline.Alerts())
+	}
 	return failed
 }
 
-// recordIncidents passes each customer's open incidents to its meter. It omits harmless incidents,
+// tellMeters passes each customer's open incidents to its meter. It omits harmless incidents,
 // about which operators are not notified.
-func (n *network) recordIncidents() {
+func (n *network) tellMeters(incidents []*pb.Incident) {
 	views := map[string][]judge.Told{}
-	for _, incident := range n.pipeline.Incidents.Snapshot() {
+	for _, incident := range incidents {
 		n.trace.printIncidentChange(incident)
 		if incident.GetEnded() != nil || incident.GetKind() == pb.IncidentKind_INCIDENT_KIND_HARMLESS {
 			continue

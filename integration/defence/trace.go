@@ -13,12 +13,13 @@ import (
 
 	"github.com/tidegate/tidegate/integration/defence/judge"
 	"github.com/tidegate/tidegate/integration/defence/traffic"
+	"github.com/tidegate/tidegate/internal/notify"
 	"github.com/tidegate/tidegate/internal/testing/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// trace records the signals, verdicts and rule changes of one network. In verbose mode it also
-// prints them, each with its second and scenario.
+// trace records the signals, verdicts, rule changes and incidents of one network. In verbose mode it
+// also prints them, each with its second and scenario.
 type trace struct {
 	out io.Writer // nil if nothing is printed
 	// repeats is true if signals are printed even when their verdict has not changed.
@@ -133,6 +134,21 @@ func (t *trace) recordVerdict(signal *pb.Signal, verdict *pb.Verdict) {
 	}
 }
 
+// scenarioOf returns the name of the scenario to which a customer belongs.
+func (t *trace) scenarioOf(customer string) string {
+	return t.findScenarioName(func(c *traffic.Customer) bool { return c.ID == customer })
+}
+
+// recordIncidents records the changes of the incidents and alerts in the current second.
+func (t *trace) recordIncidents(incidents []*pb.Incident, alerts []notify.Alert) {
+	var labels []map[string]string
+	for _, alert := range alerts {
+		labels = append(labels, alert.Labels)
+	}
+	t.decisions.AddIncidents(t.second, incidents, t.scenarioOf)
+	t.decisions.AddAlerts(t.second, labels, t.scenarioOf)
+}
+
 // printIncidentChange prints an incident if its state has changed since it was last printed.
 func (t *trace) printIncidentChange(i *pb.Incident) {
 	if t.out == nil {
@@ -141,8 +157,7 @@ func (t *trace) printIncidentChange(i *pb.Incident) {
 	state := fmt.Sprintf("%s %s %s (%s) ended=%t", i.GetKind(), i.GetState(), i.GetStatus(), i.GetAssessment().GetReason(), i.GetEnded() != nil)
 	if t.incidents[i.GetId()] != state {
 		t.incidents[i.GetId()] = state
-		scenario := t.findScenarioName(func(c *traffic.Customer) bool { return c.ID == i.GetCustomer() })
-		t.printf(scenario, "incident %s %s: %s %s", i.GetId(), state, i.GetWhy(), i.GetHarm().GetText())
+		t.printf(t.scenarioOf(i.GetCustomer()), "incident %s %s: %s %s", i.GetId(), state, i.GetWhy(), i.GetHarm().GetText())
 	}
 }
 

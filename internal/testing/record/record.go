@@ -5,6 +5,7 @@
 package record
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"os"
@@ -31,15 +32,21 @@ const (
 
 // A Record collects the decisions in a number of scenarios. It is not safe for concurrent use.
 type Record struct {
-	scenarios map[string]*scenario
+	scenarios    map[string]*scenario
+	incidentLogs map[string]*incidentLog // by the name of the scenario
 }
 
-// A scenario holds the text of one file.
+// A scenario holds the signals, verdicts and rules of one scenario.
 type scenario struct {
-	text        strings.Builder
+	lineWriter
 	attacks     aliases
 	mitigations aliases
-	previous    map[string]fieldValues // by the type of line and the alias of the attack
+}
+
+// A lineWriter builds the text of one file.
+type lineWriter struct {
+	text     strings.Builder
+	previous map[string]fieldValues // by the type of line and the alias of its subject
 }
 
 // fieldValues holds the formatted fields of a message by name. It omits unset fields.
@@ -63,7 +70,7 @@ func (a aliases) aliasFor(prefix, id string) string {
 // New returns an empty record. Each of the named scenarios gets a file even if it has no decisions.
 // Other scenarios are added with their first decision.
 func New(scenarios ...string) *Record {
-	r := &Record{scenarios: map[string]*scenario{}}
+	r := &Record{scenarios: map[string]*scenario{}, incidentLogs: map[string]*incidentLog{}}
 	for _, name := range scenarios {
 		r.scenario(name)
 	}
@@ -74,9 +81,9 @@ func New(scenarios ...string) *Record {
 func (r *Record) scenario(name string) *scenario {
 	if r.scenarios[name] == nil {
 		r.scenarios[name] = &scenario{
+			lineWriter:  lineWriter{previous: map[string]fieldValues{}},
 			attacks:     aliases{},
 			mitigations: aliases{},
-			previous:    map[string]fieldValues{},
 		}
 	}
 	return r.scenarios[name]
@@ -117,18 +124,24 @@ func (r *Record) AddRule(name string, second int, sign, rule string) {
 	fmt.Fprintf(&r.scenario(name).text, "%d rule %s %s\n", second, sign, rule)
 }
 
-// Write creates dir if necessary, and writes the file NAME.txt into it for each scenario.
+// Write creates dir if necessary, and writes the file NAME.txt into it for each scenario. A scenario
+// with incidents or alerts also gets the file NAME.incidents.
 func (r *Record) Write(dir string) error {
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return err
 	}
+	var errs []error
 	for name, s := range r.scenarios {
-		path := filepath.Join(dir, name+".txt")
-		if err := os.WriteFile(path, []byte(s.text.String()), 0o600); err != nil {
-			return err
-		}
+		errs = append(errs, s.write(filepath.Join(dir, name+".txt")))
 	}
-	return nil
+	for name, log := range r.incidentLogs {
+		errs = append(errs, log.write(filepath.Join(dir, name+".incidents")))
+	}
+	return errors.Join(errs...)
+}
+
+func (w *lineWriter) write(path string) error {
+	return os.WriteFile(path, []byte(w.text.String()), 0o600)
 }
 
 // yesIfSet replaces a text of which only the presence is a decision.
@@ -140,26 +153,26 @@ func yesIfSet(text string) string {
 }
 
 // addMessage adds a line with the fields that differ from the previous message with the same label.
-func (s *scenario) addMessage(second int, label string, message proto.Message) {
-	fmt.Fprintf(&s.text, "%d %s", second, label)
+func (w *lineWriter) addMessage(second int, label string, message proto.Message) {
+	fmt.Fprintf(&w.text, "%d %s", second, label)
 	current := fieldValues{}
 	m := message.ProtoReflect()
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
 		field := fields.Get(i)
 		name := field.Name()
-		previous, wasSet := s.previous[label][name]
+		previous, wasSet := w.previous[label][name]
 		if isSet(m, field) {
 			current[name] = formatField(field, m.Get(field))
 			if current[name] != previous {
-				fmt.Fprintf(&s.text, " %s=%s", name, current[name])
+				fmt.Fprintf(&w.text, " %s=%s", name, current[name])
 			}
 		} else if wasSet {
-			fmt.Fprintf(&s.text, " %s=%s", name, unset)
+			fmt.Fprintf(&w.text, " %s=%s", name, unset)
 		}
 	}
-	s.text.WriteByte('\n')
-	s.previous[label] = current
+	w.text.WriteByte('\n')
+	w.previous[label] = current
 }
 
 // isSet reports whether a field of m has a value other than zero or a negligible number.
