@@ -137,7 +137,7 @@ var layers = []layer{
 		path: "internal/node",
 		may: []string{
 			"policy", // for the callback that finds a mitigation's incident
-			"api", "api/auth", "api/auth/pki", "api/desk", "api/desk/signin", "api/rest",
+			"api", "api/auth", "api/auth/pki", "api/webui", "api/webui/signin", "api/rest",
 			"api/webhook", "bgp", "bgp/flowspec", "bgp/remote", "bgp/wanted", "controller",
 			"internal/monitor/certwatch", "internal/config/strict", "internal/flow", "internal/flow/clickhouse", "internal/collector", "internal/flow/nfdump",
 			"internal/lib/format", "internal/monitor/linkusage", "internal/monitor/outbound", "internal/incident/...", "internal/monitor/upstream", "internal/notify", "internal/notify/mail",
@@ -162,11 +162,11 @@ var layers = []layer{
 	{path: "api/offline", may: []string{
 		"api/internal/convert", "bgp/flowspec", "policy", "policy/decide", "policy/attack", "policy/reason", "proto/tidegate/v1",
 	}},
-	{path: "api/desk", may: []string{
-		"api/auth", "api/desk/signin", "bgp/flowspec", "internal/config/manifest", "internal/lib/format", "internal/traffic/impact", "internal/incident", "internal/report",
+	{path: "api/webui", may: []string{
+		"api/auth", "api/webui/signin", "bgp/flowspec", "internal/config/manifest", "internal/lib/format", "internal/traffic/impact", "internal/incident", "internal/report",
 		"internal/monitor/collectorhealth", "internal/report/plot", "policy/attack", "policy/reason", "proto/tidegate/v1",
 	}},
-	{path: "api/desk/signin", may: []string{"api/auth", "policy", "policy/inventory"}},
+	{path: "api/webui/signin", may: []string{"api/auth", "policy", "policy/inventory"}},
 	{path: "api/rest", may: []string{
 		"api", "api/auth", "bgp/flowspec", "internal/config/manifest", "internal/config/strict", "proto/tidegate/v1",
 	}},

@@ -414,7 +414,7 @@ func recordFastNetMon(t *testing.T, b build, program string) {
 	n.writeFile("inventory.yaml", []byte(overlapInventory))
 	n.mustRunCLI(program, "admin", "apply -f inventory.yaml")
 	for _, action := range []string{"ban", "attack_details"} {
-		n.stdin = lastRelease.sourceFile(t, "internal/cli/fastnetmon/testdata/dns-"+action+".txt")
+		n.stdin = lastRelease.sourceFile(t, "internal/detect/fastnetmon/testdata/dns-"+action+".txt")
 		n.runCLI(program, "detector", "signal", "fastnetmon", "--state-dir", "state", "203.0.113.10", "incoming", "430", action)
 	}
 	b.copyFiles(t, filepath.Join(n.dir, "state"), "fastnetmon/state", ".json")

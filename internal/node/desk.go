@@ -11,8 +11,8 @@ import (
 
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/api/auth"
-	"github.com/tidegate/tidegate/api/desk"
-	"github.com/tidegate/tidegate/api/desk/signin"
+	"github.com/tidegate/tidegate/api/webui"
+	"github.com/tidegate/tidegate/api/webui/signin"
 	"github.com/tidegate/tidegate/internal/config/strict"
 	"github.com/tidegate/tidegate/internal/incident"
 )
@@ -75,7 +75,7 @@ func (w *wiring) deskComponent(server *api.Server, signIn *signin.SignIn, incide
 	cfg := w.n.cfg
 	var attacks atomic.Uint64 // counts changes to incidents
 	flows := w.flowStore() != nil
-	d, err := desk.New(desk.Config{Cluster: cfg.Cluster.Name, Node: cfg.Node, Drills: cfg.Desk.Drills, BasePath: signIn.BasePath()}, desk.Deps{
+	d, err := webui.New(webui.Config{Cluster: cfg.Cluster.Name, Node: cfg.Node, Drills: cfg.Desk.Drills, BasePath: signIn.BasePath()}, webui.Deps{
 		Inside: server.Inside(), SignIn: signIn, Logger: w.n.log.With("part", "desk"),
 		Changes: func() uint64 { return uint64(w.controller.State().Index()) + attacks.Load() },
 		Links:   func() bool { return flows || w.controller.State().Ledger().Last() != 0 },

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/tidegate/tidegate/api/auth"
-	"github.com/tidegate/tidegate/api/desk/signin"
+	"github.com/tidegate/tidegate/api/webui/signin"
 	"github.com/tidegate/tidegate/internal/config/strict"
 )
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/api/auth"
-	"github.com/tidegate/tidegate/api/desk/signin"
+	"github.com/tidegate/tidegate/api/webui/signin"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 

@@ -6,7 +6,7 @@
 // and a customer's names no other customer or person. CollectEvidence lists the traffic sources of
 // an incident.
 //
-// The web UI (api/desk) and the CLI (cmd/tidegate) create reports, and package mail uses
+// The web UI (api/webui) and the CLI (cmd/tidegate) create reports, and package mail uses
 // ForCustomer for the contents of emails.
 package report
 

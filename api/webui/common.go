@@ -1,0 +1,318 @@
+package webui
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/tidegate/tidegate/api/auth"
+	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/report"
+	"github.com/tidegate/tidegate/internal/report/plot"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// May reports whether the user may call an API method, according to the API's role table. For a
+// customer, starting a mitigation also requires the self-service permission. Pages use May to hide
+// controls that the API would refuse.
+func (a *API) May(method string) bool {
+	if !auth.Table().Allows(method, a.User.Role) {
+		return false
+	}
+	isCustomerStart := a.User.CustomerID() != "" && method == pb.MitigationService_Start_FullMethodName
+	return !isCustomerStart || a.allowsSelfService("start")
+}
+
+// allowsSelfService reports whether the signed-in customer has the given self-service permission
+// ("start" or "withdraw") in its Customer document.
+func (a *API) allowsSelfService(permission string) bool {
+	return slices.Contains(a.selfService, permission)
+}
+
+// mayExtendAndWithdraw reports whether the user may extend m, and whether the user may withdraw it.
+// Customers may do neither with a mitigation that the operator started manually.
+func (a *API) mayExtendAndWithdraw(m *pb.Mitigation) (extend, withdraw bool) {
+	extend, withdraw = a.May(pb.MitigationService_Extend_FullMethodName), a.May(pb.MitigationService_Withdraw_FullMethodName)
+	if id := a.User.CustomerID(); id != "" {
+		own := strings.HasPrefix(m.GetBy(), "customer/"+string(id)+"/")
+		extend = extend && own && a.allowsSelfService("start")
+		mayWithdrawAutomatic := m.GetPolicy() != "" && a.allowsSelfService("withdraw")
+		withdraw = withdraw && (own || mayWithdrawAutomatic)
+	}
+	return extend, withdraw
+}
+
+// listUpstreams returns the providers that can be asked to discard traffic, those with a full
+// circuit first. It returns nil if the user may not list them.
+func listUpstreams(ctx context.Context, api *API) ([]*pb.UpstreamStatus, error) {
+	if !api.May(pb.UpstreamService_ListUpstreams_FullMethodName) {
+		return nil, nil
+	}
+	r, err := api.Upstreams.ListUpstreams(ctx, &pb.ListUpstreamsRequest{})
+	if err != nil {
+		return nil, err
+	}
+	all := r.GetUpstreams()
+	slices.SortStableFunc(all, func(x, y *pb.UpstreamStatus) int {
+		switch {
+		case x.GetFull() == y.GetFull():
+			return 0
+		case x.GetFull():
+			return -1
+		}
+		return 1
+	})
+	return all, nil
+}
+
+// listScrubbers returns the status of the scrubbers, or nil if the user may not list them.
+func listScrubbers(ctx context.Context, api *API) ([]*pb.ScrubberStatus, error) {
+	if !api.May(pb.ScrubberService_ListScrubbers_FullMethodName) {
+		return nil, nil
+	}
+	r, err := api.Scrubbers.ListScrubbers(ctx, &pb.ListScrubbersRequest{})
+	return r.GetScrubbers(), err
+}
+
+// approvalURL returns the URL of the page that shows the approval request with the given ID. A user
+// who may not list approvals, such as a customer, gets the page of the mitigation.
+func (a *API) approvalURL(id string) string {
+	if a.May(pb.ApprovalService_ListApprovals_FullMethodName) {
+		return "/approvals#" + id
+	}
+	return "/attacks/" + id
+}
+
+// fetchTrafficCurve requests a traffic series, and returns it as a curve together with the
+// response. The curve omits the time before the first traffic, but covers at least minPlotSpan if
+// the series does.
+func fetchTrafficCurve(ctx context.Context, api *API, req *pb.GetTrafficRequest) (plot.Curve, *pb.GetTrafficResponse, error) {
+	t, err := api.Traffic.GetTraffic(ctx, req)
+	c := plot.FromTraffic(t).Recent(minPlotSpan)
+	c.Alt = "Attack traffic, at most " + format.Rate(c.Top())
+	return c, t, err
+}
+
+// filter returns a new slice of the elements for which keep returns true.
+func filter[T any](all []T, keep func(T) bool) []T {
+	return slices.DeleteFunc(slices.Clone(all), func(v T) bool { return !keep(v) })
+}
+
+// fetchCustomer returns a customer's document. If the document has no name, the ID is used as the
+// name. For a deleted customer, it returns a placeholder whose ID and name are both the given ID.
+func fetchCustomer(ctx context.Context, api *API, id string) (*pb.Customer, error) {
+	d, err := api.Inventory.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Customer", Name: id}})
+	if status.Code(err) == codes.NotFound {
+		return &pb.Customer{Id: id, Name: id}, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	c := d.GetDocument().GetCustomer()
+	if c.GetName() == "" {
+		c.Name = id
+	}
+	return c, nil
+}
+
+// fetchCustomerName returns a customer's display name.
+func fetchCustomerName(ctx context.Context, api *API, id string) (string, error) {
+	c, err := fetchCustomer(ctx, api, id)
+	return c.GetName(), err
+}
+
+// contact is one of a customer's contacts, prepared for display as a link.
+type contact struct {
+	Text string
+	// Href is a tel: or mailto: URL. It is empty if Text is neither a phone number nor an email
+	// address.
+	Href string
+	Call bool
+}
+
+// contactsOf returns a customer's contacts: phone numbers first, then email addresses, then other
+// text.
+func contactsOf(c *pb.Customer) []contact {
+	var out []contact
+	for _, text := range c.GetContacts() {
+		one := contact{Text: text}
+		number := strings.Map(func(r rune) rune {
+			if strings.ContainsRune(" -/().\u00a0", r) {
+				return -1
+			}
+			return r
+		}, strings.TrimPrefix(text, "tel:"))
+		switch {
+		case len(number) >= 4 && strings.Trim(number, "+0123456789") == "":
+			one.Href, one.Call = "tel:"+number, true
+		case strings.Count(text, "@") == 1 && !strings.ContainsAny(text, " <>,;"):
+			one.Href = "mailto:" + strings.TrimPrefix(text, "mailto:")
+		}
+		out = append(out, one)
+	}
+	slices.SortStableFunc(out, func(x, y contact) int {
+		order := func(c contact) int {
+			switch {
+			case c.Call:
+				return 0
+			case c.Href != "":
+				return 1
+			default:
+				return 2
+			}
+		}
+		return cmp.Compare(order(x), order(y))
+	})
+	return out
+}
+
+// systemHealth summarises the health of tidegate itself.
+type systemHealth struct {
+	Problems  []string
+	Nodes, Up int
+	Leader    string
+	// Sessions is the number of established BGP sessions on all nodes. SessionsAll is the number of
+	// sessions that should be established.
+	Sessions    uint32
+	SessionsAll uint32
+	Rules       uint32
+	Freeze      *pb.Freeze
+	Detection   *pb.DetectionSummary // nil if there is no collector
+}
+
+// systemHealthOf derives the system's health from the cluster status. It returns the zero value if
+// st is nil, which means that the user may not read the status.
+func systemHealthOf(st *pb.StatusResponse) systemHealth {
+	if st == nil {
+		return systemHealth{}
+	}
+	s := systemHealth{Nodes: len(st.GetNodes()), Leader: st.GetLeader(), Rules: st.GetRules(), Freeze: st.GetFreeze()}
+	if s.Leader == "" {
+		s.Problems = append(s.Problems, "there is no leader")
+	}
+	for _, n := range st.GetNodes() {
+		s.Sessions += n.GetSessionsEstablished()
+		s.SessionsAll += n.GetSessionsWanted()
+		switch {
+		case !n.GetAnswered():
+			s.Problems = append(s.Problems, "node "+n.GetId()+" does not respond")
+			continue
+		case n.GetUnready() != "":
+			s.Problems = append(s.Problems, "node "+n.GetId()+" is not ready: "+n.GetUnready())
+		case n.GetOut() != nil:
+			s.Problems = append(s.Problems, "node "+n.GetId()+" was drained by "+n.GetOut().GetBy())
+		}
+		if ends := n.GetCertificateEnds(); ends != nil && time.Until(ends.AsTime()) < auth.RenewalWarning {
+			s.Problems = append(s.Problems, "the certificate of "+n.GetId()+" expires "+ends.AsTime().Format(time.DateOnly))
+		}
+		for _, text := range n.GetCertificateWarnings() {
+			if !slices.Contains(s.Problems, text) {
+				s.Problems = append(s.Problems, text)
+			}
+		}
+		s.Up++
+	}
+	if s.Sessions < s.SessionsAll {
+		s.Problems = append(s.Problems, fmt.Sprintf("BGP sessions are down: %d of %d", s.SessionsAll-s.Sessions, s.SessionsAll))
+	}
+	if s.Freeze != nil {
+		s.Problems = append(s.Problems, "policies are frozen")
+	}
+	s.Detection = st.GetDetection()
+	for _, p := range s.Detection.GetProblems() {
+		if p.GetKind() != "quarantine" {
+			// Quarantines are added below, because they also exist without a collector.
+			s.Problems = append(s.Problems, p.GetText())
+		}
+	}
+	if s.Detection.GetState() == unknown {
+		s.Problems = append(s.Problems, "no collector has reported since this node started")
+	}
+	for _, q := range st.GetQuarantines() {
+		s.Problems = append(s.Problems, "detector "+q.GetDetector()+" is quarantined")
+	}
+	return s
+}
+
+// addAlarmProblems adds the alarm's full transit circuits and failed scrubbers to s.Problems.
+func (s *systemHealth) addAlarmProblems(a alarm) {
+	for _, u := range a.Full {
+		s.Problems = append(s.Problems, "transit circuit "+u.GetName()+" is full")
+	}
+	for _, sc := range a.Failed {
+		s.Problems = append(s.Problems, scrubberStateText(sc))
+	}
+}
+
+// currentActionText describes the action of a mitigation. It returns "suspended" for an active
+// mitigation without rules.
+func currentActionText(m *pb.Mitigation) string {
+	if m.GetPhase() == "active" && len(m.GetRules()) == 0 {
+		return "suspended"
+	}
+	return actionText(m.GetAction())
+}
+
+// discardsAllTraffic reports whether a mitigation currently discards all traffic to its targets.
+func discardsAllTraffic(m *pb.Mitigation) bool {
+	return m.GetPhase() != "pending" && len(m.GetRules()) > 0 && report.DiscardsAllTraffic(m)
+}
+
+func actionText(a *pb.Action) string {
+	switch {
+	case a.GetDiscard():
+		return "discard"
+	case a.GetScrubber() != "":
+		return "divert to scrubber " + a.GetScrubber()
+	case a.GetRate() != "":
+		return "limit to " + a.GetRate()
+	case a.GetRedirect() != "", a.GetRedirectIp() != "" && !a.GetCopy():
+		return "redirect to " + a.GetRedirect() + a.GetRedirectIp()
+	case a.GetCopy():
+		return "copy to " + a.GetRedirectIp()
+	case a.GetMark() != "":
+		return "mark " + a.GetMark()
+	case a.GetRtbh():
+		return "blackhole"
+	case a.GetDivert():
+		return "divert to " + a.GetUpstream()
+	case strings.Contains(a.GetUpstream(), "/"): // The provider discards only a class of packets.
+		return "discard at " + strings.ReplaceAll(a.GetUpstream(), ",", " and ")
+	case a.GetUpstream() != "":
+		return "blackhole at " + strings.ReplaceAll(a.GetUpstream(), ",", " and ")
+	default:
+		return "nothing"
+	}
+}
+
+// expectedEnd returns the time at which a mitigation is expected to end. That is the end of its
+// hold-down time or of the test during which its blackhole is suspended, if either applies, and
+// otherwise its expiry time.
+func expectedEnd(m *pb.Mitigation) time.Time {
+	switch {
+	case m.GetHeldUntil() != nil && len(m.GetRules()) == 0:
+		// The blackhole at the provider is suspended to test whether the transit circuit fills up
+		// again.
+		return utcTime(m.GetHeldUntil())
+	case m.GetHeldUntil() == nil && m.GetEndsAt() != nil:
+		return utcTime(m.GetEndsAt())
+	}
+	return utcTime(m.GetExpires())
+}
+
+// staffRolesAllowed returns the roles other than customer that may call method, joined by "or".
+func staffRolesAllowed(method string) string {
+	var out []string
+	for _, r := range auth.Table().Holders(method) {
+		if r != auth.Customer { // The text tells users whom to ask, and they cannot ask a customer.
+			out = append(out, string(r))
+		}
+	}
+	return strings.Join(out, " or ")
+}

@@ -1,0 +1,29 @@
+package webui
+
+import (
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy"
+)
+
+// TestRoutersPageShowsQualificationTestResult checks that the routers page shows a router as not
+// qualified at first, and later shows the result and the date of its qualification test.
+func TestRoutersPageShowsQualificationTestResult(t *testing.T) {
+	s := newSite(t)
+	s.checkPage("operator/olga", "/routers", "Not qualified")
+	router, _ := s.cluster.State().Router("edge1")
+	for outcome, want := range map[policy.CheckOutcome]string{
+		policy.CheckExact:       "Qualified",
+		policy.CheckTooMuch:     "edge1 failed its qualification",
+		policy.CheckNotMeasured: "Incomplete",
+	} {
+		q := policy.Qualification{Router: router.Name, Address: router.Address, At: time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)}
+		q.Checks = []policy.CheckResult{{Family: flowspec.IPv4, Outcome: outcome}, {Family: flowspec.IPv6, Outcome: policy.CheckExact}}
+		if err := s.cluster.Put(&policy.PutQualification{Qualification: q}); err != nil {
+			t.Fatal(err)
+		}
+		s.checkPage("operator/olga", "/routers", want, "measured 2026-05-04")
+	}
+}
