@@ -16,7 +16,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/controller"
-	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
@@ -222,7 +222,7 @@ func refusedStatus(e *refusedError) *status.Status {
 		code = codes.Internal
 	default:
 	}
-	text := format.RoundRates(e.verdict.Reason.Text)
+	text := display.RoundRates(e.verdict.Reason.Text)
 	st := WithReason(code, string(e.verdict.Reason.Code), text)
 	if e.verdict.Kind == policy.Retry {
 		after := max(e.verdict.RetryAfter, time.Millisecond)

@@ -7,7 +7,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/controller"
-	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
@@ -56,13 +56,13 @@ func (s *approvalService) ListApprovals(_ context.Context, req *pb.ListApprovals
 func mitigationApprovalProto(m *policy.Mitigation) *pb.Approval {
 	out := &pb.Approval{
 		Id: convert.FormatID(m.ID), Kind: string(m.Awaits.Kind), Status: string(policy.OrderPending), Customer: string(m.Customer), What: m.Asked(),
-		Why: format.RoundRates(m.Awaits.Why.Text),
+		Why: display.RoundRates(m.Awaits.Why.Text),
 		By:  string(m.Awaits.By), At: convert.TimeProto(m.Awaits.At), Until: convert.TimeProto(m.Awaits.Until),
 	}
 	if m.Awaits.Kind == policy.AskStart {
 		// The web pages of every version parse this format; see desk/stored_text.go.
 		out.What = m.Action.String() + " for " + strings.Join(convert.PrefixText(m.Targets[:min(len(m.Targets), maxListedNames)]), ", ") + ": " + out.GetWhat()
-		out.Reason = format.RoundRatesUnlessQuoted(string(m.By), m.Reason.Text)
+		out.Reason = display.RoundRatesUnlessQuoted(string(m.By), m.Reason.Text)
 	}
 	return out
 }

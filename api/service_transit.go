@@ -9,8 +9,8 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/bgp/config/acl"
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/incident/transit"
-	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -137,7 +137,7 @@ func transitAnalysisProto(a *transit.Analysis) *pb.AnalyzeTransitResponse {
 		out.Floods = append(out.Floods, flood)
 	}
 	for _, f := range a.Filters {
-		one := &pb.TransitFilter{Rule: format.RoundRates(f.Rule().String()), BitsPerSecond: f.Rate}
+		one := &pb.TransitFilter{Rule: display.RoundRates(f.Rule().String()), BitsPerSecond: f.Rate}
 		if a.HasBaseline {
 			one.CostBitsPerSecond = new(f.Cost)
 		}

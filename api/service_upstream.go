@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/internal/monitor/upstream"
@@ -156,7 +157,7 @@ func (s *upstreamService) upstreamStatuses(ctx context.Context, loads []policy.L
 			one.Reported = convert.TimeProto(load.At)
 			one.Full = st.Fills(load)
 			if why := st.Unrelieved(load); one.GetFull() && why.Code != "" {
-				cautions = append(cautions, format.RoundRates(why.Text))
+				cautions = append(cautions, display.RoundRates(why.Text))
 			}
 		}
 		for _, r := range u.Routers {

@@ -4,7 +4,7 @@ import (
 	"context"
 	"strings"
 
-	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/display"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -34,7 +34,7 @@ func showAudit(ctx context.Context, api *API, r *pageRequest) (any, error) {
 func outcomeText(outcome string) string {
 	all := strings.Fields(outcome) // A record may have several outcomes.
 	for i := range all {
-		all[i] = capitalize(strings.ReplaceAll(format.EventTitle(all[i]), "_", " "))
+		all[i] = capitalize(strings.ReplaceAll(display.EventTitle(all[i]), "_", " "))
 	}
 	return strings.Join(all, "; ")
 }

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/internal/report/plot"
 	"github.com/tidegate/tidegate/internal/traffic/impact"
@@ -103,7 +103,7 @@ func formatUtilization(delivered *float64, capacity float64) string {
 	if delivered == nil {
 		return ""
 	}
-	return strings.ReplaceAll(format.Utilization(*delivered, capacity), " ", "\u00a0")
+	return strings.ReplaceAll(display.Utilization(*delivered, capacity), " ", "\u00a0")
 }
 
 // UnexplainedLoad reports whether a customer's access line is full although nothing is attacked or

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/display"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -117,17 +117,17 @@ func preparedRuleButton(a *pb.Attack) *actionButton {
 }
 
 func preparedActionText(a *pb.Attack) string {
-	return format.PreparedAction(a.GetProposal().GetLimitBitsPerSecond(), a.GetPrepared().GetAction().GetRate())
+	return display.PreparedAction(a.GetProposal().GetLimitBitsPerSecond(), a.GetPrepared().GetAction().GetRate())
 }
 
 // preparedEffectText describes the detector's estimate of the effect of an attack's prepared rule.
 // It returns "" if there is no estimate.
 func preparedEffectText(a *pb.Attack) string {
 	if p := a.GetProposal(); p != nil {
-		return format.ProposalCost(p.GetDeliveredWith(), p.GetDeliveredWithout(), p.GetLegitimateShare(), a.GetDoubtful())
+		return display.ProposalCost(p.GetDeliveredWith(), p.GetDeliveredWithout(), p.GetLegitimateShare(), a.GetDoubtful())
 	}
 	if e := a.GetSignatureEffect(); e != nil {
-		return format.SignatureCost(e.GetAttackShare(), e.LegitimateShare)
+		return display.SignatureCost(e.GetAttackShare(), e.LegitimateShare)
 	}
 	return ""
 }

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/report/plot"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -56,7 +56,7 @@ func showMitigationHistory(ctx context.Context, api *API, r *pageRequest) (any, 
 	v.Summary = t.GetSummary()
 	for _, e := range v.M.GetHistory() {
 		one := timelineEvent{Event: e, After: utcTime(e.GetAt()).Sub(utcTime(v.M.GetHistory()[0].GetAt())), No: isRefusalEvent(e.GetWhat())}
-		one.Title, e.Text = format.EventHeading(e.GetWhat(), e.GetText())
+		one.Title, e.Text = display.EventHeading(e.GetWhat(), e.GetText())
 		v.Events = append(v.Events, one)
 	}
 	return v, nil

@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/internal/report/plot"
@@ -49,19 +50,19 @@ func templateFuncs() template.FuncMap {
 		"sub":        func(a, b int) int { return a - b },
 		"short":      truncateName,
 		"isCustomer": isCustomer,
-		"change":     format.ChangeKind,
+		"change":     display.ChangeKind,
 		"moment":     func(t *time.Time) time.Time { return *t },
 		"pending":    func(v *pb.Verdict) bool { return v.GetKind() == pb.VerdictKind_VERDICT_KIND_PENDING },
 		"lines":      func(l []string) string { return strings.Join(l, "\n") },
 		"due":        relativeDayText, "progress": progressBar, "lettersFor": linkEmailsURL, "linkAt": linkURL,
 		"free":  func(n *pb.LinkCounts) string { return formatCount(n.GetClean() + n.GetFiltered()) },
 		"title": capitalize, "sentence": asSentence, "planned": describeApplyPlan, "asks": approvalSummary, "place": displayPrefix, "first": firstN[string],
-		"sampling": format.Sampling, "timeouts": format.Timeouts,
-		"utilization": formatUtilization, "bounds": format.ExceptionBounds, "dimension": format.BreakdownHeading, "barWidth": barWidth, "breakdowns": trafficBreakdownsOf,
-		"status": statusBadge, "explain": statusSentence, "decision": verdictSentence, "proposed": preparedActionText, "cost": preparedEffectText, "gets": format.DeliveredShare,
-		"proposalOutcome": format.ProposalOutcome,
-		"confidence":      format.Confidence, "contradicted": incident.DescribeContradiction, "recordAt": recordedAttackURL, "firstTarget": firstTargetText,
-		"outcome": outcomeText, "reason": format.AuditReason, "happened": format.EventTitle, "packets": format.Packets,
+		"sampling": display.Sampling, "timeouts": display.Timeouts,
+		"utilization": formatUtilization, "bounds": display.ExceptionBounds, "dimension": display.BreakdownHeading, "barWidth": barWidth, "breakdowns": trafficBreakdownsOf,
+		"status": statusBadge, "explain": statusSentence, "decision": verdictSentence, "proposed": preparedActionText, "cost": preparedEffectText, "gets": display.DeliveredShare,
+		"proposalOutcome": display.ProposalOutcome,
+		"confidence":      display.Confidence, "contradicted": incident.DescribeContradiction, "recordAt": recordedAttackURL, "firstTarget": firstTargetText,
+		"outcome": outcomeText, "reason": display.AuditReason, "happened": display.EventTitle, "packets": format.Packets,
 	}
 }
 

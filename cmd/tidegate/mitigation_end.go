@@ -10,7 +10,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
-	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -98,7 +98,7 @@ func (a *app) mitigationWithdrawCommand() *cobra.Command {
 				}
 				if x := r.GetException(); x != nil {
 					a.printNotice(fmt.Sprintf("the traffic of %s counts as legitimate until %s (%s)", id, x.GetExpires().AsTime().Format(time.RFC3339),
-						format.ExceptionBounds(x.GetMaxBitsPerSecond(), x.GetMaxPacketsPerSecond(), x.GetMaxSources())))
+						display.ExceptionBounds(x.GetMaxBitsPerSecond(), x.GetMaxPacketsPerSecond(), x.GetMaxSources())))
 				} else if legitimate {
 					a.printNotice("warning: the cluster did not confirm an exception for this traffic; " +
 						"check tidegate mitigation exception list, and upgrade older nodes")

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/internal/line/congestion"
 	"github.com/tidegate/tidegate/internal/traffic/signature"
@@ -23,7 +24,7 @@ func (row *MergedAttack) buildAssessment(v StatusWithReason) *pb.Assessment {
 	}
 	e := row.Effect
 	out := &pb.Assessment{
-		Reason: string(v.Reason), Sentence: format.RoundRates(row.describeStatus(v)) + ".", Mitigation: formatMitigationID(row.Mitigation),
+		Reason: string(v.Reason), Sentence: display.RoundRates(row.describeStatus(v)) + ".", Mitigation: formatMitigationID(row.Mitigation),
 		Line: e.Line, Evidence: describeLineEvidence(e), Measured: congestion.Source(e.Line.GetSource()).Measured(),
 	}
 	if len(row.Targets) > 0 {

@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/traffic/impact"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
@@ -124,7 +124,7 @@ func (t *tickPass) updateStatus(r *incidentRecord, a *incidentActivity) {
 	if !row.lingers || v.Status == NeedsYou {
 		in.State = pb.AttackState(status.State)
 		in.WhyCode = string(status.Why.Code)
-		in.Why = format.RoundRates(status.Why.Text)
+		in.Why = display.RoundRates(status.Why.Text)
 	}
 	t.recordSeries(r, a, row.Effect)
 	if IsDrill(in) {

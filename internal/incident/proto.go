@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/line/congestion"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
@@ -154,7 +154,7 @@ func (row *MergedAttack) Proto(s *policy.State) *pb.Attack {
 	out.State = pb.AttackState(row.State)
 	out.Mitigation = formatMitigationID(row.Mitigation)
 	out.WhyCode = string(row.Why.Code)
-	out.Why = format.RoundRates(row.Why.Text)
+	out.Why = display.RoundRates(row.Why.Text)
 	if row.Share >= 0 && row.Bits > 0 && !row.Estimated {
 		out.ThroughBitsPerSecond = new(row.Bits * row.Share)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
@@ -106,7 +107,7 @@ func (r *incidentRecord) logMitigation(m *policy.Mitigation) {
 		// No event may precede the incident's first report. A mitigation is created just before its
 		// report is recorded, and a long-running manual rule much earlier.
 		when := laterTimestamp(timestamppb.New(at), began)
-		r.logEvent(&pb.IncidentEvent{At: when, What: "mitigation", Text: id + " " + what, Mitigation: id, Detail: format.RoundRates(detail)})
+		r.logEvent(&pb.IncidentEvent{At: when, What: "mitigation", Text: id + " " + what, Mitigation: id, Detail: display.RoundRates(detail)})
 	}
 	log(m.Created, createdEvent, m.Action.String()+": "+m.Reason.Text)
 	for _, e := range m.History {

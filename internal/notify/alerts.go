@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/policy"
@@ -42,7 +43,7 @@ type Alert struct {
 func newAlert(name, severity, incident, summary, description string) Alert {
 	return Alert{
 		Labels:      map[string]string{"alertname": name, "severity": severity, "incident": incident},
-		Annotations: map[string]string{"summary": format.RoundRates(summary), "description": format.RoundRates(description)},
+		Annotations: map[string]string{"summary": display.RoundRates(summary), "description": display.RoundRates(description)},
 	}
 }
 

@@ -3,7 +3,7 @@ package report
 import (
 	"time"
 
-	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/display"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -88,25 +88,25 @@ func attackForCustomer(c Customer, s *pb.AttackSummary) *Attack {
 }
 
 // ConfidenceText returns the detector's confidence as display text.
-func (a *Attack) ConfidenceText() string { return format.Confidence(a.Confidence) }
+func (a *Attack) ConfidenceText() string { return display.Confidence(a.Confidence) }
 
 // Heading returns the display name of the part's dimension.
-func (p Part) Heading() string { return format.BreakdownHeading(p.Dimension) }
+func (p Part) Heading() string { return display.BreakdownHeading(p.Dimension) }
 
 // During returns the part's share and rate during the attack, as display text.
-func (p Part) During() string { return format.ShareAndRate(&p.Share, p.Bits) }
+func (p Part) During() string { return display.ShareAndRate(&p.Share, p.Bits) }
 
 // Usual returns the part's share and rate in the baseline traffic, as display text.
 func (p Part) Usual() string {
 	if p.UsualBits == nil {
 		return unknown
 	}
-	return format.ShareAndRate(p.UsualShare, *p.UsualBits)
+	return display.ShareAndRate(p.UsualShare, *p.UsualBits)
 }
 
 // With returns the share of the service's traffic that arrived with the rules, as display text.
-func (s Service) With() string { return format.DeliveredShare(s.WithRules, s.Congested) }
+func (s Service) With() string { return display.DeliveredShare(s.WithRules, s.Congested) }
 
 // Without returns the share of the service's traffic that would have arrived without the rules, as
 // display text.
-func (s Service) Without() string { return format.DeliveredShare(s.WithoutRules, s.WithoutRules < 1) }
+func (s Service) Without() string { return display.DeliveredShare(s.WithoutRules, s.WithoutRules < 1) }

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/display"
 )
 
 // writeCSV writes a row for each mitigation and for each attack without one. An empty cell means
@@ -88,7 +88,7 @@ func writeRows(w io.Writer, rows [][]string, missing []string) error {
 	}
 	for _, row := range rows {
 		for i := range row {
-			row[i] = format.SpreadsheetCell(row[i])
+			row[i] = display.SpreadsheetCell(row[i])
 		}
 	}
 	if _, err := io.WriteString(w, "\ufeff"); err != nil {

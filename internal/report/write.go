@@ -11,6 +11,7 @@ import (
 	text "text/template"
 	"time"
 
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/lib/format"
 )
 
@@ -34,13 +35,13 @@ func templateFuncs() map[string]any {
 		"took":   func(from time.Time, to *time.Time) string { return to.Sub(from).Round(time.Second).String() },
 		"bytes":  bytesText,
 		"list":   func(l []string) string { return strings.Join(l, ", ") },
-		"md":     format.EscapeMarkdown,
+		"md":     display.EscapeMarkdown,
 		"some":   func(l []string) string { return format.ListAtMost(l, maxNamedPerCell) },
 		"plot":   func(t *Traffic) template.HTML { return t.curve.Draw() },
 		"legend": func(t *Traffic) string { return t.curve.Legend() },
 		"rate":   func(bits *float64) string { return Outcome{Peak: bits}.PeakText() },
 		"event": func(e Event) Event {
-			e.What, e.Why = format.EventHeading(e.What, e.Why)
+			e.What, e.Why = display.EventHeading(e.What, e.Why)
 			return e
 		},
 	}

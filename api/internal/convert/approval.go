@@ -3,7 +3,7 @@ package convert
 import (
 	"strconv"
 
-	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -67,7 +67,7 @@ func pendingApprovalProto(m *policy.Mitigation) *pb.Awaiting {
 		return nil
 	}
 	return &pb.Awaiting{
-		Kind: string(m.Awaits.Kind), What: m.Asked(), Why: format.RoundRates(m.Awaits.Why.Text), By: string(m.Awaits.By),
+		Kind: string(m.Awaits.Kind), What: m.Asked(), Why: display.RoundRates(m.Awaits.Why.Text), By: string(m.Awaits.By),
 		At: TimeProto(m.Awaits.At), Until: TimeProto(m.Awaits.Until),
 	}
 }

@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
@@ -105,13 +105,13 @@ func historyProto(m *policy.Mitigation) []*pb.Event {
 	for _, ev := range m.History {
 		out = append(out, &pb.Event{
 			At: TimeProto(ev.At), Index: uint64(ev.Index), What: string(ev.What), By: string(ev.By), Code: string(ev.Code),
-			Text: format.RoundRatesUnlessQuoted(string(ev.By), ev.Text),
+			Text: display.RoundRatesUnlessQuoted(string(ev.By), ev.Text),
 		})
 	}
 	if m.Phase == policy.Over {
 		out = append(out, &pb.Event{
 			At: TimeProto(m.EndedAt), Index: uint64(m.Changed), What: "ended", By: string(m.EndedBy), Code: string(m.End),
-			Text: format.RoundRatesUnlessQuoted(string(m.EndedBy), m.EndNote),
+			Text: display.RoundRatesUnlessQuoted(string(m.EndedBy), m.EndNote),
 		})
 	}
 	return out
@@ -150,7 +150,7 @@ func firstEventText(m *policy.Mitigation) string {
 		text = fmt.Sprintf("step 1 of %d, %s", len(m.Ladder), text)
 	}
 	if m.Reason.Text != "" {
-		text += ": " + format.RoundRatesUnlessQuoted(string(m.By), m.Reason.Text)
+		text += ": " + display.RoundRatesUnlessQuoted(string(m.By), m.Reason.Text)
 	}
 	return text
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/internal/config/userinput"
-	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
@@ -184,7 +184,7 @@ func MitigationProto(s *policy.State, m *policy.Mitigation) *pb.Mitigation {
 		Expires:     TimeProto(m.Expires),
 		By:          string(m.By),
 		ReasonCode:  string(m.Reason.Code),
-		Reason:      format.RoundRatesUnlessQuoted(string(m.By), m.Reason.Text),
+		Reason:      display.RoundRatesUnlessQuoted(string(m.By), m.Reason.Text),
 		Phase:       PhaseText(m.Phase),
 		End:         string(m.End),
 		EndedAt:     TimeProto(m.EndedAt),

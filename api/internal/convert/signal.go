@@ -7,7 +7,7 @@ import (
 	"net/netip"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
@@ -120,7 +120,7 @@ func rangesFromProto(list []*pb.Range) []flowspec.Range {
 func VerdictProto(in policy.Verdict) *pb.Verdict {
 	out := &pb.Verdict{
 		Code:       string(in.Reason.Code),
-		Text:       format.RoundRates(in.Reason.Text),
+		Text:       display.RoundRates(in.Reason.Text),
 		Mitigation: FormatID(in.Mitigation),
 		Kind:       verdictKind(in.Kind),
 		Approval:   approvalIDText(in),

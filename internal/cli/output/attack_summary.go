@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -164,7 +165,7 @@ func (p *Printer) printAttackDetails(r *pb.GetAttackResponse) {
 		return strings.Contains(a.GetAssessment().GetSentence()+a.GetWhy(), strings.TrimSuffix(sentence, "."))
 	})
 	p.printField("Why", strings.Join(explanation, " "))
-	p.printField("Confidence", format.Confidence(a.GetConfidence()))
+	p.printField("Confidence", display.Confidence(a.GetConfidence()))
 	var actions []string
 	for _, one := range s.GetActions() {
 		actions = append(actions, fmt.Sprintf("%s %s %s", p.formatTime(one.GetAt()), one.GetMitigation(), one.GetWhat()))
@@ -246,7 +247,7 @@ func (p *Printer) printServiceDelivery(services []*pb.Delivery, mitigated bool) 
 	}
 	for _, s := range services {
 		row := plainCells(s.GetService(), "~"+format.Rate(s.GetBitsPerSecond()),
-			format.DeliveredShare(s.GetWithRules(), s.GetCongested()), format.DeliveredShare(s.GetWithoutRules(), s.GetWithoutRules() < 1))
+			display.DeliveredShare(s.GetWithRules(), s.GetCongested()), display.DeliveredShare(s.GetWithoutRules(), s.GetWithoutRules() < 1))
 		t.add(row[:len(t.head)]...)
 	}
 	p.Sentence("")
@@ -266,10 +267,10 @@ func (p *Printer) printComposition(s *pb.AttackSummary) {
 func (p *Printer) printBreakdowns(period string, all []*pb.Breakdown) {
 	t := &table{head: []string{"BY", "VALUE", period, "USUAL"}, truncatable: []string{"BY"}}
 	for _, b := range all {
-		heading := format.BreakdownHeading(b.GetDimension())
+		heading := display.BreakdownHeading(b.GetDimension())
 		for _, part := range b.GetParts() {
-			t.add(cell{heading, bold}, cell{text: part.GetValue()}, cell{text: format.ShareAndRate(new(part.GetShare()), part.GetBitsPerSecond())},
-				cell{text: format.ShareAndRate(part.UsualShare, part.GetUsualBitsPerSecond())})
+			t.add(cell{heading, bold}, cell{text: part.GetValue()}, cell{text: display.ShareAndRate(new(part.GetShare()), part.GetBitsPerSecond())},
+				cell{text: display.ShareAndRate(part.UsualShare, part.GetUsualBitsPerSecond())})
 			heading = ""
 		}
 	}

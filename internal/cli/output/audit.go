@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/tidegate/tidegate/controller/audit"
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -27,10 +28,10 @@ func (p *Printer) Audit(r *pb.AuditServiceListResponse) error {
 				text += fmt.Sprintf("*%d", c.GetCount())
 			}
 			kinds = append(kinds, text)
-			words = append(words, format.ChangeKind(c.GetKind()))
+			words = append(words, display.ChangeKind(c.GetKind()))
 		}
 		at, changes := p.formatShortTime(rec.GetAt()), strings.Join(kinds, " ")
-		outcome, _ := format.Event(rec.GetOutcome(), "")
+		outcome, _ := display.Event(rec.GetOutcome(), "")
 		if p.Wide {
 			at = p.formatTime(rec.GetAt())
 		}
@@ -38,7 +39,7 @@ func (p *Printer) Audit(r *pb.AuditServiceListResponse) error {
 		if rec.GetMore() > 0 {
 			objects += fmt.Sprintf(" +%d", rec.GetMore())
 		}
-		t.add(plainCells(fmt.Sprint(rec.GetSeq()), at, rec.GetBy(), cmp.Or(outcome, firstAndCount(words)), changes, orDash(objects), orDash(format.AuditReason(rec.GetBy(), rec.GetReason())))...)
+		t.add(plainCells(fmt.Sprint(rec.GetSeq()), at, rec.GetBy(), cmp.Or(outcome, firstAndCount(words)), changes, orDash(objects), orDash(display.AuditReason(rec.GetBy(), rec.GetReason())))...)
 	}
 	p.printTable(t)
 	for _, rec := range r.GetRecords() {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -155,7 +156,7 @@ func (p *Printer) printExporters(all []*pb.Collector) {
 	var advice []string
 	for _, c := range all {
 		for _, e := range c.GetExporters() {
-			sampling := format.Sampling(e.GetMinSamplingRate(), e.GetMaxSamplingRate())
+			sampling := display.Sampling(e.GetMinSamplingRate(), e.GetMaxSamplingRate())
 			if e.GetMaxSamplingRate() > 0 {
 				sampling += " " + e.GetSamplingOrigin()
 			}
@@ -163,7 +164,7 @@ func (p *Printer) printExporters(all []*pb.Collector) {
 			if e.LengthOverhead != nil {
 				overhead = fmt.Sprint(e.GetLengthOverhead(), " B")
 			}
-			timeouts := format.Timeouts(e.GetActiveTimeout().AsDuration(), e.GetInactiveTimeout().AsDuration(), e.GetLongestFlow().AsDuration())
+			timeouts := display.Timeouts(e.GetActiveTimeout().AsDuration(), e.GetInactiveTimeout().AsDuration(), e.GetLongestFlow().AsDuration())
 			row := []cell{{e.GetAddress(), bold}, {text: c.GetName()}, {e.GetState(), detectionStyle(e.GetState())}}
 			flows := fmt.Sprintf("%.1f", e.GetFlowsPerSecond())
 			lost := format.Percent(e.GetLostShare())

@@ -3,7 +3,7 @@ package output
 import (
 	"strings"
 
-	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/display"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -23,7 +23,7 @@ func (p *Printer) Exceptions(r *pb.ListExceptionsResponse) error {
 		}
 		p.printField(x.GetId(), strings.Join(x.GetTargets(), ", ")+" of "+x.GetCustomer())
 		p.printListField("matches", x.GetMatches(), maxShownRules)
-		p.printField("covers", format.ExceptionBounds(x.GetMaxBitsPerSecond(), x.GetMaxPacketsPerSecond(), x.GetMaxSources()))
+		p.printField("covers", display.ExceptionBounds(x.GetMaxBitsPerSecond(), x.GetMaxPacketsPerSecond(), x.GetMaxSources()))
 		p.printField("from", p.formatTime(x.GetStarts()))
 		p.printField("until", p.formatTime(x.GetExpires()))
 		p.printField("by", oneLine(x.GetBy()+": "+x.GetReason()))
@@ -49,7 +49,7 @@ func (p *Printer) ExceptionAdded(r *pb.AddExceptionResponse) error {
 	}
 	p.printWriteResult(r)
 	if x := r.GetException(); x != nil {
-		p.Sentence("It covers traffic %s.", format.ExceptionBounds(x.GetMaxBitsPerSecond(), x.GetMaxPacketsPerSecond(), x.GetMaxSources()))
+		p.Sentence("It covers traffic %s.", display.ExceptionBounds(x.GetMaxBitsPerSecond(), x.GetMaxPacketsPerSecond(), x.GetMaxSources()))
 	}
 	return nil
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -84,7 +84,7 @@ func (p *Printer) printHistory(m *pb.Mitigation) {
 // describeEvent returns the text of a history event: its kind, its reason, who caused it, and its
 // log index.
 func describeEvent(ev *pb.Event) string {
-	text, why := format.Event(ev.GetWhat(), ev.GetText())
+	text, why := display.Event(ev.GetWhat(), ev.GetText())
 	if showsEventCode(ev) {
 		text += " (" + ev.GetCode() + ")"
 	}

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/display"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -60,7 +60,7 @@ func linkCSVRow(l *pb.LinkRecord) []string {
 		fmt.Sprint(l.GetCleanDays()), fmt.Sprint(l.GetLetters()), letter, l.GetNote(),
 	}
 	for i := range out {
-		out[i] = format.SpreadsheetCell(out[i])
+		out[i] = display.SpreadsheetCell(out[i])
 	}
 	return out
 }

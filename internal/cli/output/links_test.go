@@ -10,7 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/display"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -105,7 +105,7 @@ func TestSpreadsheetCellEscapesFormulas(t *testing.T) {
 	for text, want := range map[string]string{
 		"": "", "University A": "University A", "=1+1": "'=1+1", "+49 30": "'+49 30", "-1": "'-1", "@SUM(A1)": "'@SUM(A1)", "\t=1": "'=1", "a\r\n=1": "a =1",
 	} {
-		if got := format.SpreadsheetCell(text); got != want {
+		if got := display.SpreadsheetCell(text); got != want {
 			t.Errorf("SpreadsheetCell(%q) = %q, want %q", text, got, want)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -23,7 +24,7 @@ func (p *Printer) CustomerLoad(r *pb.GetLoadResponse) error {
 	p.printField("Customer", oneLine(cmp.Or(r.GetCustomerName(), r.GetCustomer(), "none")))
 	p.printListField("Addresses", r.GetTargets(), maxShownRules)
 	p.printField("Offered", load)
-	if used := format.Utilization(r.GetDeliveredBitsPerSecond(), r.GetCapacityBitsPerSecond()); used != "" && r.DeliveredBitsPerSecond != nil {
+	if used := display.Utilization(r.GetDeliveredBitsPerSecond(), r.GetCapacityBitsPerSecond()); used != "" && r.DeliveredBitsPerSecond != nil {
 		p.printField("Load", fmt.Sprintf("~%s, %s of the capacity", format.Rate(r.GetDeliveredBitsPerSecond()), used))
 	}
 	p.printField("Usual", usual)
@@ -84,7 +85,7 @@ func (p *Printer) MostUtilizedLines(r *pb.ListLinesResponse) error {
 func formatUtilization(l *pb.LineLoad) string {
 	capacity := l.GetCapacityBitsPerSecond()
 	if l.DeliveredBitsPerSecond == nil && capacity > 0 {
-		return "up to " + format.Utilization(min(l.GetBitsPerSecond(), capacity), capacity)
+		return "up to " + display.Utilization(min(l.GetBitsPerSecond(), capacity), capacity)
 	}
-	return format.Utilization(l.GetDeliveredBitsPerSecond(), capacity)
+	return display.Utilization(l.GetDeliveredBitsPerSecond(), capacity)
 }

@@ -1,7 +1,7 @@
 package output
 
 import (
-	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/display"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -25,11 +25,11 @@ func hasPreparedRule(a *pb.Attack) bool {
 // commands that list, show, preview and start the rule all call it, so that they agree.
 func describePreparedRule(a *pb.Attack) (action, cost string) {
 	if rule := a.GetProposal(); rule != nil {
-		return format.PreparedAction(rule.GetLimitBitsPerSecond(), a.GetPrepared().GetAction().GetRate()),
-			format.ProposalCost(rule.GetDeliveredWith(), rule.GetDeliveredWithout(), rule.GetLegitimateShare(), a.GetDoubtful())
+		return display.PreparedAction(rule.GetLimitBitsPerSecond(), a.GetPrepared().GetAction().GetRate()),
+			display.ProposalCost(rule.GetDeliveredWith(), rule.GetDeliveredWithout(), rule.GetLegitimateShare(), a.GetDoubtful())
 	}
 	if e := a.GetSignatureEffect(); e != nil {
-		return "discard", format.SignatureCost(e.GetAttackShare(), e.LegitimateShare)
+		return "discard", display.SignatureCost(e.GetAttackShare(), e.LegitimateShare)
 	}
 	return "discard", "The cost to legitimate traffic is unknown."
 }

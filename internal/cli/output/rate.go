@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -24,7 +25,7 @@ func ruleWithTotalLimit(rule string, m *pb.Mitigation) (text, share string) {
 	if share == "" || limit == "" || share == limit {
 		return rule, ""
 	}
-	return strings.Replace(rule, " => rate "+share, " => rate "+limit, 1), format.RoundRates(share)
+	return strings.Replace(rule, " => rate "+share, " => rate "+limit, 1), display.RoundRates(share)
 }
 
 // ruleWithLimitAndShare returns the text of one of m's rules with m's total rate limit. If several
@@ -64,7 +65,7 @@ func rateLine(m *pb.Mitigation) string {
 		text += ", shared by " + format.Plural(n, "rule")
 	}
 	if n := routerCount(m); n > 1 && m.GetRateTotal() != "" {
-		text += fmt.Sprintf("; up to %s on %d routers together", format.RoundRates(m.GetRateTotal()), n)
+		text += fmt.Sprintf("; up to %s on %d routers together", display.RoundRates(m.GetRateTotal()), n)
 	}
 	return text
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/internal/collector/replay"
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/lib/format"
 )
@@ -103,7 +104,7 @@ func describeReplayEstimate(e replay.Estimate) string {
 		parts = append(parts, "matches "+format.Percent(*e.LegitimateMatched)+" of the worst-hit known service")
 	}
 	if e.DeliveredWith != nil && e.DeliveredWithout != nil {
-		parts = append(parts, format.ProposalOutcome(*e.DeliveredWith, *e.DeliveredWithout))
+		parts = append(parts, display.ProposalOutcome(*e.DeliveredWith, *e.DeliveredWithout))
 	}
 	return strings.Join(parts, "; ")
 }

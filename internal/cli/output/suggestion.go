@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/internal/traffic/impact"
@@ -58,7 +59,7 @@ func (p *Printer) SuggestedRules(r *pb.SuggestResponse) error {
 		p.printListField("option", option.GetMatches(), maxShownRules)
 		p.printField("action", action)
 		p.printField("hits", format.Percent(option.GetLegitimateShare())+" of the worst-hit service")
-		p.printField("estimate", format.ProposalOutcome(option.GetDeliveredWith(), option.GetDeliveredWithout()))
+		p.printField("estimate", display.ProposalOutcome(option.GetDeliveredWith(), option.GetDeliveredWithout()))
 		optional = append(optional, option.GetCommands()...)
 	}
 	switch {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/config/acl"
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/policy/space"
 )
@@ -46,7 +47,7 @@ func (a *Analysis) RequestText() string {
 	b.WriteString("Please apply these filters toward us until the floods have ended, and for at least one hour\n")
 	b.WriteString("(len is the IP length; a rate is the total for all circuits):\n\n")
 	for _, rule := range a.rules() {
-		fmt.Fprintf(&b, "  %s\n", format.RoundRates(rule.String()))
+		fmt.Fprintf(&b, "  %s\n", display.RoundRates(rule.String()))
 	}
 	b.WriteString("\n" + strings.Join(a.remarks(), "\n") + "\n")
 	// This is not true of Configuration, which replaces the earlier filter of the same name.

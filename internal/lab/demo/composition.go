@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -30,7 +31,7 @@ func (d *demo) showComposition(ctx context.Context) error {
 	d.screen.printRow(columns, "BY", "VALUE", "DURING THE ATTACK", "USUAL")
 	for _, dimension := range []string{"protocol", "source_port", "packet_size", "interface"} {
 		if part := mostFrequentPart(composition, dimension); part != nil {
-			d.screen.printRow(columns, format.BreakdownHeading(dimension), part.GetValue(), format.Percent(part.GetShare()), format.Percent(part.GetUsualShare()))
+			d.screen.printRow(columns, display.BreakdownHeading(dimension), part.GetValue(), format.Percent(part.GetShare()), format.Percent(part.GetUsualShare()))
 		}
 	}
 	return d.checkComposition(composition)

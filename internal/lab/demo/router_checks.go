@@ -9,7 +9,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/receiver"
-	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/display"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -181,6 +181,6 @@ func (d *demo) printRules(keys []flowspec.Key) {
 			from = append(from, d.nodeIDFor(p.From))
 		}
 		slices.Sort(from)
-		d.screen.printDetail("%s  [%s]", format.RoundRates(paths[0].Rule.String()), joinWithCommas(from))
+		d.screen.printDetail("%s  [%s]", display.RoundRates(paths[0].Rule.String()), joinWithCommas(from))
 	}
 }

@@ -1,7 +1,7 @@
 package drill
 
 import (
-	_ "embed" // for report.html
+	_ "embed"
 	"encoding/json"
 	"fmt"
 	"html/template"
@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/display"
 )
 
 // Run holds a Record, its evaluation and the results of earlier runs of the same scenario.
@@ -278,5 +278,5 @@ func passedOrFailed(good bool) string {
 // markdownCell collapses white space in s and escapes Markdown and HTML, so that s fits into one
 // table cell.
 func markdownCell(s string) string {
-	return format.EscapeMarkdown(strings.Join(strings.Fields(s), " "))
+	return display.EscapeMarkdown(strings.Join(strings.Fields(s), " "))
 }

@@ -1,7 +1,6 @@
-// Package format formats rates, counts, shares and event names for display, so that the CLI, the
-// web UI, reports, emails and alerts spell them the same way. Rates use the notation of rules and
-// documents, but are rounded. The package also defines texts that are stored and must keep their
-// wording (see stored_text.go).
+// Package format formats rates, counts and shares, so that all stages spell them the same way.
+// Rates use the notation of rules and documents, but are rounded. The package also defines texts
+// that are stored and must keep their wording.
 package format
 
 import (

@@ -29,9 +29,9 @@ const (
 	AuditRenewed   = "still reported"
 )
 
-// writtenRate matches a rate with decimals as rules and documents spell it, such as "2.048Mbps". It
+// WrittenRate matches a rate with decimals as rules and documents spell it, such as "2.048Mbps". It
 // includes a preceding word "rate", which marks a rate limit.
-var writtenRate = regexp.MustCompile(`(rate )?\b([0-9]{1,3}\.([0-9]+))([kMGT]?)([bp]ps)\b`)
+var WrittenRate = regexp.MustCompile(`(rate )?\b([0-9]{1,3}\.([0-9]+))([kMGT]?)([bp]ps)\b`)
 
 // aclAdvice matches the advice in the verdicts on link and infrastructure addresses.
 var aclAdvice = regexp.MustCompile(`; use an infrastructure ACL and call .*#a-link-is-attacked|; filter it with an infrastructure ACL`)
@@ -63,9 +63,9 @@ func ParseLinkService(service string) (name string, onLink bool) {
 	return strings.CutPrefix(service, OnLinkPrefix)
 }
 
-// cutNoticeKinds splits the text of a mail event into its notice kinds, formatted as the suffix of
+// CutNoticeKinds splits the text of a mail event into its notice kinds, formatted as the suffix of
 // a heading, and the remaining text. For other events, the suffix is empty.
-func cutNoticeKinds(eventKind, text string) (suffix, rest string) {
+func CutNoticeKinds(eventKind, text string) (suffix, rest string) {
 	if eventKind != "told" && eventKind != "not-told" {
 		return "", text
 	}
@@ -77,8 +77,8 @@ func cutNoticeKinds(eventKind, text string) (suffix, rest string) {
 	return " (" + kinds + ")", rest
 }
 
-// leaderReasonText returns the display text for the reason in one of the leader's audit records.
-func leaderReasonText(stored string) string {
+// LeaderReasonText returns the display text for the reason in one of the leader's audit records.
+func LeaderReasonText(stored string) string {
 	switch stored {
 	case AuditMailed:
 		return "customer notification status"

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/tidegate/tidegate/internal/config/spelling"
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/internal/traffic/signature"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -60,7 +61,7 @@ func deliveryLines(i *pb.Impact) []string {
 	}
 	both := func(d *pb.Delivery) string {
 		return fmt.Sprintf("%s with the rules, %s without",
-			format.DeliveredShare(d.GetWithRules(), d.GetCongested()), format.DeliveredShare(d.GetWithoutRules(), d.GetCongestedWithoutRules()))
+			display.DeliveredShare(d.GetWithRules(), d.GetCongested()), display.DeliveredShare(d.GetWithoutRules(), d.GetCongestedWithoutRules()))
 	}
 	lines := []string{fmt.Sprintf("legitimate traffic delivered at %s: %s", format.Rate(i.GetCapacityBitsPerSecond()), both(all))}
 	for _, s := range i.GetServices() {

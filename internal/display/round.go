@@ -1,8 +1,10 @@
-package format
+package display
 
 import (
 	"strconv"
 	"strings"
+
+	"github.com/tidegate/tidegate/internal/lib/format"
 )
 
 // maxTypedDecimals is the largest number of decimals that a user is assumed to type in a rate
@@ -18,8 +20,8 @@ func RoundRates(text string) string {
 		// through here.
 		return text
 	}
-	return writtenRate.ReplaceAllStringFunc(text, func(written string) string {
-		parts := writtenRate.FindStringSubmatch(written)
+	return format.WrittenRate.ReplaceAllStringFunc(text, func(written string) string {
+		parts := format.WrittenRate.FindStringSubmatch(written)
 		limit := parts[1]
 		if limit != "" && len(parts[3]) <= maxTypedDecimals {
 			return written
@@ -32,7 +34,7 @@ func RoundRates(text string) string {
 		if value < 100 { // Rate does not print fractions of the base unit.
 			return limit + strconv.FormatFloat(value, 'g', 3, 64) + parts[5]
 		}
-		return limit + strings.TrimSuffix(Rate(value), "bps") + parts[5]
+		return limit + strings.TrimSuffix(format.Rate(value), "bps") + parts[5]
 	})
 }
 

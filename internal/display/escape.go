@@ -1,6 +1,16 @@
-package format
+package display
 
 import "strings"
+
+// SpreadsheetCell collapses text into one line, and prefixes an apostrophe if a spreadsheet would
+// interpret the text as a formula.
+func SpreadsheetCell(text string) string {
+	text = strings.Join(strings.Fields(text), " ")
+	if text != "" && strings.ContainsRune("=+-@", rune(text[0])) {
+		return "'" + text
+	}
+	return text
+}
 
 // EscapeMarkdown escapes the characters that are special in Markdown or in embedded HTML, and replaces
 // control characters with spaces.

@@ -1,9 +1,11 @@
-package format
+package display
 
 import (
 	"cmp"
 	"regexp"
 	"strings"
+
+	"github.com/tidegate/tidegate/internal/lib/format"
 )
 
 // Event returns the display name and the text of an event in a mitigation's history. The API names
@@ -11,7 +13,7 @@ import (
 // begins with the kinds of notice that the email contained, and Event moves those into the display
 // name.
 func Event(kind, text string) (string, string) {
-	kinds, text := cutNoticeKinds(kind, text)
+	kinds, text := format.CutNoticeKinds(kind, text)
 	switch kind {
 	case "told":
 		kind = "email sent"
@@ -49,7 +51,7 @@ func ChangeKind(kind string) string {
 // EventHeading is like Event, but returns the titles that the web UI and reports use (see
 // EventTitle).
 func EventHeading(kind, text string) (string, string) {
-	kinds, text := cutNoticeKinds(kind, text)
+	kinds, text := format.CutNoticeKinds(kind, text)
 	return EventTitle(kind) + kinds, text
 }
 
@@ -105,5 +107,5 @@ func AuditReason(by, reason string) string {
 	if !strings.HasPrefix(by, "member/") {
 		return RoundRatesUnlessQuoted(by, reason)
 	}
-	return leaderReasonText(reason)
+	return format.LeaderReasonText(reason)
 }

@@ -1,8 +1,11 @@
-package format
+package display
 
 import (
 	"fmt"
 	"strings"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/lib/format"
 )
 
 // Confidence formats a detector's confidence, such as "high (0.95)".
@@ -49,7 +52,7 @@ func ShareAndRate(share *float64, bits float64) string {
 	case *share == 0:
 		return "not seen"
 	default:
-		return Percent(*share) + ", " + Rate(bits)
+		return format.Percent(*share) + ", " + format.Rate(bits)
 	}
 }
 
@@ -60,7 +63,7 @@ func Utilization(bits, capacity float64) string {
 		return ""
 	}
 	if bits < capacity {
-		return Percent(bits / capacity)
+		return format.Percent(bits / capacity)
 	}
 	return fmt.Sprintf("%.0f %%", 100*bits/capacity)
 }
@@ -70,13 +73,13 @@ func Utilization(bits, capacity float64) string {
 func ExceptionBounds(bits, packets float64, sources uint32) string {
 	var bounds []string
 	if bits > 0 {
-		bounds = append(bounds, Rate(bits))
+		bounds = append(bounds, format.Rate(bits))
 	}
 	if packets > 0 {
-		bounds = append(bounds, Packets(packets))
+		bounds = append(bounds, format.Packets(packets))
 	}
 	if sources > 0 {
-		bounds = append(bounds, Plural(int(sources), "source"))
+		bounds = append(bounds, format.Plural(int(sources), "source"))
 	}
 	if len(bounds) == 0 {
 		return "at any rate"
@@ -85,4 +88,32 @@ func ExceptionBounds(bits, packets float64, sources uint32) string {
 		bounds = append(bounds, "any number of sources")
 	}
 	return "up to " + strings.Join(bounds, ", ")
+}
+
+// Sampling formats the range of an exporter's sampling rates, such as "1:1000", "1:100-2000" or
+// "unknown".
+func Sampling(lowest, highest uint32) string {
+	switch {
+	case highest == 0:
+		return "unknown"
+	case lowest == 0 || lowest == highest:
+		return fmt.Sprintf("1:%d", highest)
+	default:
+		return fmt.Sprintf("1:%d-%d", lowest, highest)
+	}
+}
+
+// Timeouts formats an exporter's active and inactive flow timeouts. If the exporter reports no
+// active timeout, the duration of its longest flow is shown as a lower bound.
+func Timeouts(active, inactive, longestFlow time.Duration) string {
+	switch {
+	case active > 0 && inactive > 0:
+		return fmt.Sprintf("%.0fs/%.0fs", active.Seconds(), inactive.Seconds())
+	case active > 0:
+		return fmt.Sprintf("%.0fs", active.Seconds())
+	case longestFlow >= time.Second:
+		return fmt.Sprintf(">=%.0fs", longestFlow.Seconds())
+	default:
+		return "-"
+	}
 }

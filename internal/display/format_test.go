@@ -1,6 +1,10 @@
-package format
+package display
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/tidegate/tidegate/internal/lib/format"
+)
 
 // TestRateHasThreeSignificantDigits checks that Rate rounds to three significant digits with the
 // right SI prefix, and that RateIfKnown returns "" for zero.
@@ -8,11 +12,11 @@ func TestRateHasThreeSignificantDigits(t *testing.T) {
 	for bits, want := range map[float64]string{
 		0: "0bps", 0.00001: "0bps", 999: "999bps", 4.254e9: "4.25Gbps", 42e9: "42Gbps", 840e6: "840Mbps", 999.7e6: "1Gbps",
 	} {
-		if got := Rate(bits); got != want {
+		if got := format.Rate(bits); got != want {
 			t.Errorf("Rate(%g) = %q, want %q", bits, got, want)
 		}
 	}
-	if got := RateIfKnown(0); got != "" {
+	if got := format.RateIfKnown(0); got != "" {
 		t.Errorf("RateIfKnown(0) = %q, want \"\"", got)
 	}
 }
@@ -23,7 +27,7 @@ func TestPluralInflectsRegularNouns(t *testing.T) {
 	for one, many := range map[string]string{
 		"rule": "rules", "prefix": "prefixes", "match": "matches", "address": "addresses", "table entry": "table entries", "day": "days", "key": "keys",
 	} {
-		if got, want := Plural(1, one)+", "+Plural(0, one), "1 "+one+", 0 "+many; got != want {
+		if got, want := format.Plural(1, one)+", "+format.Plural(0, one), "1 "+one+", 0 "+many; got != want {
 			t.Errorf("Plural of 1 and 0 %q = %q, want %q", one, got, want)
 		}
 	}
