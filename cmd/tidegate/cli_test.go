@@ -19,6 +19,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tidegate/tidegate/api/auth"
+	"github.com/tidegate/tidegate/internal/cli"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/node"
 )
@@ -68,8 +69,8 @@ func (s *shell) run(dir, stdin string, args ...string) (code int, stdout, stderr
 	var out, errs bytes.Buffer
 	env := map[string]string{"TIDEGATE_SERVER": s.server, "TIDEGATE_TLS_DIR": dir}
 	maps.Copy(env, s.env)
-	a := &app{stdin: strings.NewReader(stdin), stdout: &out, stderr: &errs, env: func(k string) string { return env[k] }, now: time.Now, location: time.UTC}
-	code = a.run(s.t.Context(), args)
+	a := &cli.App{Stdin: strings.NewReader(stdin), Stdout: &out, Stderr: &errs, Env: func(k string) string { return env[k] }, Now: time.Now, Location: time.UTC}
+	code = run(a, s.t.Context(), args)
 	return code, out.String(), errs.String()
 }
 

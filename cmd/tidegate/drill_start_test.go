@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tidegate/tidegate/cmd/tidegate/defaults"
 	"github.com/tidegate/tidegate/internal/testing/docstest"
 )
 
@@ -54,7 +55,7 @@ func TestDrillStartCommandRehearsesAttack(t *testing.T) {
 
 	// Even with policies and a router, a drill starts no mitigation and does not count as an
 	// attack.
-	run(defaultPolicies+"\n---\n"+routerWithProfile("gobgp"), "apply -f -", 0, "added")
+	run(defaults.Policies+"\n---\n"+routerWithProfile("gobgp"), "apply -f -", 0, "added")
 	run("", command, 0, "This is a drill")
 	id := regexp.MustCompile(`I\d{8}-\S+`).FindString(got)
 	run("", "mitigation list", 0, "No mitigations")

@@ -2,12 +2,16 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"io"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/cobra/doc"
+	"github.com/spf13/pflag"
 
+	"github.com/tidegate/tidegate/internal/cli"
 	"github.com/tidegate/tidegate/internal/cli/output"
 )
 
@@ -97,8 +101,8 @@ func printAllCommands(w io.Writer, root *cobra.Command) {
 			if top.GroupID != group.ID {
 				continue
 			}
-			for _, c := range commandTree(top) {
-				output.WriteWrapped(w, fmt.Sprintf("  %-28s ", relativeCommandPath(root, c)), c.Short, helpWidth)
+			for _, c := range cli.CommandTree(top) {
+				output.WriteWrapped(w, fmt.Sprintf("  %-28s ", cli.RelativeCommandPath(root, c)), c.Short, helpWidth)
 			}
 		}
 		fmt.Fprintln(w)
@@ -106,30 +110,109 @@ func printAllCommands(w io.Writer, root *cobra.Command) {
 	fmt.Fprintf(w, "Global flags:\n%s", root.PersistentFlags().FlagUsagesWrapped(helpWidth))
 }
 
-// commandTree returns c and all of its visible descendants, with c first.
-func commandTree(c *cobra.Command) []*cobra.Command {
-	tree := []*cobra.Command{c}
+// flagGroup is a section of flags in a command's help. It has a heading, and the space-separated
+// names of its flags in display order.
+type flagGroup struct{ title, names string }
+
+// flagGroupsOf returns the flag sections for the help of c, or nil if c has too few flags to need
+// any. Related commands share their sections, and each shows only the flags that it defines.
+func flagGroupsOf(c *cobra.Command) []flagGroup {
+	const common = "Common flags"
+	kafka := flagGroup{"Kafka", "kafka kafka-topic kafka-tls kafka-ca kafka-cert kafka-key kafka-user kafka-password-file kafka-sasl"}
+	switch cli.RelativeCommandPath(c.Root(), c) {
+	case "mitigation start", "mitigation preview", "mitigation change":
+		return []flagGroup{
+			{common, "target vector match discard rate reason lifetime prepared preview"},
+			{"Other actions", "scrubber upstream rtbh redirect redirect-ip copy mark sample continue"},
+			{"Rollout", "group at-once break-glass yes"},
+		}
+	case "signal send", "signal preview", "signal end":
+		return []flagGroup{
+			{common, "attack target vector bps pps confidence"},
+			{"The attack's packets", "signature protocol sport dport length source inseparable"},
+		}
+	case "flows":
+		return []flagGroup{
+			{common, "listen from detect sampling memory"},
+			{"Detection", "observe until-live detect-config name shard merge-baselines"},
+			{"Storage and queries", "data keep minutes answer answer-tls"},
+			kafka,
+		}
+	case "flows replay":
+		return []flagGroup{
+			{common, "inventory since until sampling detect-config save-baselines"},
+			{"ClickHouse", "clickhouse clickhouse-database clickhouse-table clickhouse-user clickhouse-password-file"},
+			kafka,
+		}
+	}
+	return nil
+}
+
+// hideBooleanValues keeps pflag from printing "[=true|false]" after each boolean flag in the help
+// of c. It wraps their values, which hides the method IsBoolFlag.
+func hideBooleanValues(c *cobra.Command) {
+	hide := func(f *pflag.Flag) {
+		if f.Value.Type() == "bool" {
+			f.Value = struct{ pflag.Value }{f.Value}
+		}
+	}
+	c.Flags().VisitAll(hide)
+	c.InheritedFlags().VisitAll(hide)
+}
+
+// groupedFlagUsages returns the usage text of the local flags of c, section by section. Flags that
+// are in no section are listed last, under "Other flags".
+func groupedFlagUsages(c *cobra.Command, groups []flagGroup) string {
+	var all []string
+	c.LocalFlags().VisitAll(func(f *pflag.Flag) { all = append(all, f.Name) })
+	var sections []string
+	shown := map[string]bool{}
+	for _, group := range append(groups, flagGroup{"Other flags", strings.Join(all, " ")}) {
+		var set pflag.FlagSet
+		for name := range strings.FieldsSeq(group.names) {
+			if f := c.LocalFlags().Lookup(name); f != nil && !shown[name] {
+				shown[name] = true
+				set.AddFlag(f)
+			}
+		}
+		if set.HasAvailableFlags() {
+			sections = append(sections, group.title+":\n"+set.FlagUsagesWrapped(helpWidth))
+		}
+	}
+	return strings.Join(sections, "\n")
+}
+
+// manCommand returns the hidden command that writes the man pages of all commands below root. It is
+// used to build a release.
+func manCommand(a *cli.App, root *cobra.Command) *cobra.Command {
+	c := a.NewCommand("man DIRECTORY", "write the manual pages into a directory", "", cli.ExactArgs("DIRECTORY"),
+		func(_ context.Context, _ *output.Printer, args []string) error {
+			helpToMarkdown(root)
+			if err := doc.GenManTree(root, &doc.GenManHeader{Section: "1", Source: "tidegate " + a.Version, Manual: "tidegate"}, args[0]); err != nil {
+				return fmt.Errorf("cannot write the manual pages: %w", err)
+			}
+			return nil
+		})
+	c.Hidden = true
+	return c
+}
+
+// helpToMarkdown escapes the plain-text help of c and its subcommands in place, because cobra/doc
+// reads it as Markdown.
+func helpToMarkdown(c *cobra.Command) {
+	escape := strings.NewReplacer(`\`, `\\`, "<", `\<`, "*", `\*`, "_", `\_`)
+	paragraphs := strings.Split(c.Long, "\n\n")
+	for i, p := range paragraphs {
+		if strings.Contains(p, "  ") {
+			// Two spaces indicate aligned columns or an example, which become a code block.
+			paragraphs[i] = "\n```\n" + p + "\n```"
+		} else {
+			paragraphs[i] = escape.Replace(p)
+		}
+	}
+	c.Long = strings.Join(paragraphs, "\n\n")
+	c.DisableAutoGenTag = true
 	for _, sub := range c.Commands() {
-		if sub.IsAvailableCommand() {
-			tree = append(tree, commandTree(sub)...)
-		}
+		helpToMarkdown(sub)
 	}
-	return tree
-}
-
-// relativeCommandPath returns the command path of c relative to its ancestor parent, such as
-// "cluster status" for "tidegate cluster status".
-func relativeCommandPath(parent, c *cobra.Command) string {
-	return strings.TrimPrefix(c.CommandPath(), parent.CommandPath()+" ")
-}
-
-// findGrandchildCommands returns the paths of the commands with the given name two levels below
-// parent. For the root command and "status", these include "cluster status".
-func findGrandchildCommands(parent *cobra.Command, name string) (paths []string) {
-	for _, c := range commandTree(parent)[1:] {
-		if c.Name() == name && c.Parent().Parent() == parent {
-			paths = append(paths, relativeCommandPath(parent, c))
-		}
-	}
-	return paths
 }

@@ -7,11 +7,13 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/tidegate/tidegate/internal/cli"
 )
 
 func commandsForHelp() *cobra.Command {
-	a := &app{env: func(string) string { return "" }}
-	return a.rootCommand()
+	a := &cli.App{Env: func(string) string { return "" }}
+	return rootCommand(a)
 }
 
 func helpText(t *testing.T, topic string) string {
@@ -46,8 +48,8 @@ func TestTopLevelHelpListsOnlyRealCommands(t *testing.T) {
 func TestLongFlagListsAreGrouped(t *testing.T) {
 	const long = 15 // more flags than this fill a screen
 	root := commandsForHelp()
-	for _, c := range commandTree(root)[1:] {
-		text := helpText(t, relativeCommandPath(root, c))
+	for _, c := range cli.CommandTree(root)[1:] {
+		text := helpText(t, cli.RelativeCommandPath(root, c))
 		flags := 0
 		c.LocalFlags().VisitAll(func(f *pflag.Flag) {
 			flags++
@@ -64,7 +66,7 @@ func TestLongFlagListsAreGrouped(t *testing.T) {
 // TestNestedCommandIsSuggested checks that the error for the unknown command "tidegate status"
 // suggests "cluster status".
 func TestNestedCommandIsSuggested(t *testing.T) {
-	if err := unknownCommandError(commandsForHelp(), "status"); !strings.Contains(err.Error(), `"cluster status"`) {
+	if err := cli.UnknownCommandError(commandsForHelp(), "status"); !strings.Contains(err.Error(), `"cluster status"`) {
 		t.Errorf("unknownCommandError(status) = %q, want it to suggest cluster status", err)
 	}
 }

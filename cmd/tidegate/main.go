@@ -2,10 +2,8 @@
 // and router enforce), and is the command-line client for their APIs. Operators, scripts and
 // systemd units run it.
 //
-// The type app holds the process environment and the global flags, and app.rootCommand builds the
-// cobra command tree. Files are named after the commands that they implement. A typical command
-// validates its flags, calls the cluster through internal/cli/client, and prints the response with
-// internal/cli/output. The function app.run prints errors and maps them to exit codes.
+// This package assembles the cobra command tree and its help from the packages below internal/cli,
+// and maps errors to exit codes. Its tests run whole command lines.
 package main
 
 import (
@@ -15,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/tidegate/tidegate/internal/cli"
 	"github.com/tidegate/tidegate/internal/cli/newnode"
 )
 
@@ -23,11 +22,11 @@ func main() {
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	ctx, cancel := context.WithCancelCause(context.Background())
 	go handleSignals(signals, cancel, time.Now, os.Exit)
-	a := &app{
-		stdin: os.Stdin, stdout: os.Stdout, stderr: os.Stderr, env: os.Getenv, now: time.Now, location: time.Local,
-		systemNodeDir: newnode.SystemDir,
+	a := &cli.App{
+		Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Env: os.Getenv, Now: time.Now, Location: time.Local,
+		SystemNodeDir: newnode.SystemDir,
 	}
-	os.Exit(a.run(ctx, os.Args[1:]))
+	os.Exit(run(a, ctx, os.Args[1:]))
 }
 
 // interruptedError is the cancellation cause of the main context after SIGINT or SIGTERM.

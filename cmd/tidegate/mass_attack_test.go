@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/cmd/tidegate/defaults"
 	"github.com/tidegate/tidegate/internal/config/manifest"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -58,7 +59,7 @@ func TestPropertyVariedAttacksAreAllMitigated(t *testing.T) {
 // run reports the attacks to an offline rehearsal of a cluster. It checks that every signal is
 // mitigated or merged, and that an active mitigation covers each target for each vector in the end.
 func (row manyAttacksCase) run(t *testing.T) {
-	docs, err := manifest.Parse("many.yaml", []byte(defaultPolicies+massRouter+row.inventory))
+	docs, err := manifest.Parse("many.yaml", []byte(defaults.Policies+massRouter+row.inventory))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -150,7 +151,7 @@ func TestPropertyMassAttacksAreAggregated(t *testing.T) {
 		},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			docs, err := manifest.Parse("mass.yaml", []byte(defaultPolicies+massRouter+massInventory))
+			docs, err := manifest.Parse("mass.yaml", []byte(defaults.Policies+massRouter+massInventory))
 			if err != nil {
 				t.Fatal(err)
 			}

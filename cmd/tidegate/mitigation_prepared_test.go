@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/tidegate/tidegate/internal/cli"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -36,7 +37,7 @@ func TestPreparedRuleCanBeListedPreviewedAndStarted(t *testing.T) {
 	for i := range 20 {
 		signal.Targets = append(signal.Targets, fmt.Sprintf("203.0.113.%d/32", 130+2*i))
 	}
-	detector, err := client.New(client.Config{Servers: []string{s.server}, TLSDir: s.pki.Detector, RetryFor: retryPeriod})
+	detector, err := client.New(client.Config{Servers: []string{s.server}, TLSDir: s.pki.Detector, RetryFor: cli.RetryPeriod})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/internal/cli"
 )
 
 // TestListsSpanningPagesAreComplete checks that a list longer than one page is printed completely,
@@ -18,7 +19,7 @@ func TestListsSpanningPagesAreComplete(t *testing.T) {
 	s := newShell(t)
 	admin := s.pki.Admin
 	var b strings.Builder
-	const customers = listPageSize + 100
+	const customers = cli.ListPageSize + 100
 	for i := range customers {
 		fmt.Fprintf(&b, "---\nkind: Customer\nid: uni-%04d\nname: University %d\nofficial: [20.%d.%d.0/24]\ncontacts: [noc@uni.example]\n", i, i, i>>8, i&255)
 	}
@@ -52,11 +53,11 @@ func TestLargePlanRaisesDefaultTimeout(t *testing.T) {
 		{[]string{"--timeout", "20s"}, 20 * time.Second},
 	} {
 		var out bytes.Buffer
-		a := &app{stdin: strings.NewReader(""), stdout: &out, stderr: &out, env: func(string) string { return "" }, now: time.Now, location: time.UTC}
+		a := &cli.App{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &out, Env: func(string) string { return "" }, Now: time.Now, Location: time.UTC}
 		// Plan reads the file before it fails for lack of a server.
-		a.run(t.Context(), append([]string{"plan", "-f", file}, row.args...))
-		if a.timeout != row.want {
-			t.Errorf("plan %v: timeout = %s, want %s\n%.300s", row.args, a.timeout, row.want, out.String())
+		run(a, t.Context(), append([]string{"plan", "-f", file}, row.args...))
+		if a.Timeout != row.want {
+			t.Errorf("plan %v: timeout = %s, want %s\n%.300s", row.args, a.Timeout, row.want, out.String())
 		}
 	}
 }

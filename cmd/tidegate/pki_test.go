@@ -4,8 +4,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/tidegate/tidegate/api/auth/pki"
 )
 
 // TestPKICommandsIssueRevokeAndRenew issues, revokes and renews an operator's certificate, and
@@ -50,19 +48,5 @@ func TestPKICommandsIssueRevokeAndRenew(t *testing.T) {
 		if got := strings.Join(strings.Fields(out+errs), " "); code != step.code || !strings.Contains(got, step.want) {
 			t.Errorf("%s: exit code %d, want %d and %q in: %s", step.line, code, step.code, step.want, got)
 		}
-	}
-}
-
-// TestReadCAFallsBackToLocalNode checks that readCA uses the CA of the local node if no directory
-// is given and there is no ./pki.
-func TestReadCAFallsBackToLocalNode(t *testing.T) {
-	a, dir := &app{systemNodeDir: t.TempDir()}, ""
-	want := filepath.Join(a.systemNodeDir, "pki")
-	err := pki.Provide(want, "lab")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := a.readCA(&dir); err != nil || dir != want {
-		t.Errorf("readCA() = %v with directory %q, want nil and %q", err, dir, want)
 	}
 }

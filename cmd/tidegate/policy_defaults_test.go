@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/tidegate/tidegate/cmd/tidegate/defaults"
 	"github.com/tidegate/tidegate/internal/cli/policycheck"
 	"github.com/tidegate/tidegate/internal/config/manifest"
 	"github.com/tidegate/tidegate/policy/attack"
@@ -71,11 +72,11 @@ func TestDefaultPoliciesApplyAndPassTheirCases(t *testing.T) {
 // for IPv4 and IPv6. Each policy must also have a comment above it and a negative priority. Unless
 // it only observes, it must set a hold-down time, a lifetime and a limit on its mitigations.
 func TestDefaultPoliciesCoverEveryVector(t *testing.T) {
-	docs, err := manifest.Parse("policies.yaml", []byte(defaultPolicies))
+	docs, err := manifest.Parse("policies.yaml", []byte(defaults.Policies))
 	if err != nil {
 		t.Fatal(err)
 	}
-	lines := strings.Split(defaultPolicies, "\n")
+	lines := strings.Split(defaults.Policies, "\n")
 	hasPolicy := map[string]bool{}
 	for _, d := range docs {
 		p := d.Proto.GetPolicy()
@@ -98,7 +99,7 @@ func TestDefaultPoliciesCoverEveryVector(t *testing.T) {
 			t.Errorf("policy %s: want quiet, lifetime, max_mitigations, and match_on or require to be set, and no sources in match_on", p.GetName())
 		}
 	}
-	list, err := policycheck.Parse("cases.yaml", []byte(defaultCases))
+	list, err := policycheck.Parse("cases.yaml", []byte(defaults.Cases))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -142,7 +143,7 @@ func TestPolicyTestWhyFlagPrintsHistory(t *testing.T) {
 	}
 	dir := t.TempDir()
 	args := []string{"policy", "test", "--why", "-f", "testdata/policy-history.yaml"}
-	for name, text := range map[string]string{"example.yaml": defaultExample, "defaults.yaml": defaultPolicies} {
+	for name, text := range map[string]string{"example.yaml": defaults.Example, "defaults.yaml": defaults.Policies} {
 		path := filepath.Join(dir, name)
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
@@ -167,7 +168,7 @@ func TestDefaultPoliciesAreListedInDocs(t *testing.T) {
 	}
 	_, after, _ := strings.Cut(string(raw), "\n## Default policies\n")
 	section, _, _ := strings.Cut(after, "\n## ")
-	docs, err := manifest.Parse("policies.yaml", []byte(defaultPolicies))
+	docs, err := manifest.Parse("policies.yaml", []byte(defaults.Policies))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -178,20 +179,6 @@ func TestDefaultPoliciesAreListedInDocs(t *testing.T) {
 	for i, d := range docs {
 		if i < len(listed) && !strings.HasPrefix(listed[i], "| `"+d.Name+"` |") {
 			t.Errorf("row %d is %q, want %s", i+1, listed[i], d.Name)
-		}
-	}
-}
-
-// TestParseSignature checks that the value of --signature is parsed into a match and its optional
-// measurements, and that a second match or an empty or out-of-range share is rejected.
-func TestParseSignature(t *testing.T) {
-	g, err := parseSignature("proto gre; attack = 50%; legitimate=0; legitimate-bps=2M;")
-	if err != nil || g.GetMatch() != "proto gre" || g.GetAttackShare() != 0.5 || g.GetLegitimateShare() == nil || g.GetLegitimateBitsPerSecond() != 2e6 {
-		t.Errorf("parseSignature() = %v, %v; want match proto gre, attack share 0.5, a legitimate share, and 2e6 legitimate bit/s", g, err)
-	}
-	for _, text := range []string{"proto gre; proto esp", "proto gre; legitimate=", "proto gre; attack=150%"} {
-		if _, err := parseSignature(text); err == nil {
-			t.Errorf("parseSignature(%q) succeeded, want an error", text)
 		}
 	}
 }

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,12 +13,20 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/internal/cli"
+	"github.com/tidegate/tidegate/internal/cli/admin"
 	"github.com/tidegate/tidegate/internal/cli/client"
+	"github.com/tidegate/tidegate/internal/cli/configure"
+	"github.com/tidegate/tidegate/internal/cli/daemon"
+	"github.com/tidegate/tidegate/internal/cli/oncall"
+	"github.com/tidegate/tidegate/internal/cli/practice"
+	"github.com/tidegate/tidegate/internal/cli/routers"
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
 // rootCommand builds the command tree and defines the global flags.
-func (a *app) rootCommand() *cobra.Command {
+func rootCommand(a *cli.App) *cobra.Command {
+	a.Version = version()
 	root := &cobra.Command{
 		Use:          "tidegate",
 		Short:        "BGP FlowSpec mitigation controller",
@@ -27,27 +37,27 @@ func (a *app) rootCommand() *cobra.Command {
 			if len(args) == 0 {
 				return cmd.Help()
 			}
-			return unknownCommandError(cmd, args[0])
+			return cli.UnknownCommandError(cmd, args[0])
 		},
 		Args: cobra.ArbitraryArgs,
 		// Setting Version enables "tidegate --version", which many users try first.
-		Version: version(),
+		Version: a.Version,
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
-			a.defaultToLocalNode()
-			a.timeoutGiven = cmd.Flags().Changed("timeout")
+			a.DefaultToLocalNode()
+			a.TimeoutGiven = cmd.Flags().Changed("timeout")
 			return checkMandatoryFlags(cmd)
 		},
 	}
 	root.SetVersionTemplate("tidegate {{.Version}}\n")
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
-		return &client.UsageError{Text: fmt.Sprintf("%s; see %s --help", describeFlagError(err), cmd.CommandPath())}
+		return &client.UsageError{Text: fmt.Sprintf("%s; see %s --help", cli.DescribeFlagError(err), cmd.CommandPath())}
 	})
 	f := root.PersistentFlags()
-	f.StringSliceVar(&a.servers, "server", splitCommaList(a.env("TIDEGATE_SERVER")), "servers, host:port, tried in this order (TIDEGATE_SERVER)")
-	f.StringVar(&a.tlsDir, "tls-dir", a.env("TIDEGATE_TLS_DIR"), "directory with ca.pem, cert.pem, key.pem (TIDEGATE_TLS_DIR)")
-	f.StringVarP(&a.format, "output", "o", "table", "output format: table, wide (all columns and details), json or yaml")
-	durationVar(f, &a.timeout, "timeout", 15*time.Second, "timeout for a response; the default rises to 1m for a large inventory")
-	f.BoolVar(&a.consistent, "consistent", false,
+	f.StringSliceVar(&a.Servers, "server", cli.SplitCommaList(a.Env("TIDEGATE_SERVER")), "servers, host:port, tried in this order (TIDEGATE_SERVER)")
+	f.StringVar(&a.TLSDir, "tls-dir", a.Env("TIDEGATE_TLS_DIR"), "directory with ca.pem, cert.pem, key.pem (TIDEGATE_TLS_DIR)")
+	f.StringVarP(&a.Format, "output", "o", "table", "output format: table, wide (all columns and details), json or yaml")
+	cli.DurationVar(f, &a.Timeout, "timeout", 15*time.Second, "timeout for a response; the default rises to 1m for a large inventory")
+	f.BoolVar(&a.Consistent, "consistent", false,
 		"use linearizable reads: query the leader, so that the response reflects all completed writes")
 	root.AddGroup(
 		&cobra.Group{ID: "operate", Title: "Operate:"},
@@ -58,18 +68,18 @@ func (a *app) rootCommand() *cobra.Command {
 	)
 	for group, commands := range map[string][]*cobra.Command{
 		"operate": {
-			a.attackCommand(), a.mitigationCommand(), a.approvalCommand(), a.signalCommand(), a.reportCommand(),
-			a.rulesCommand(), a.peersCommand(), a.detectorCommand(), a.upstreamCommand(), a.scrubberCommand(), a.deskCommand(),
+			oncall.AttackCommand(a), oncall.MitigationCommand(a), oncall.ApprovalCommand(a), oncall.SignalCommand(a), oncall.ReportCommand(a),
+			oncall.RulesCommand(a), routers.PeersCommand(a), oncall.DetectorCommand(a), oncall.UpstreamCommand(a), oncall.ScrubberCommand(a), oncall.DeskCommand(a),
 		},
 		"configure": {
-			a.applyCommand(), a.planCommand(), a.importCommand(), a.customerCommand(), a.documentCommand(),
-			a.linksCommand(), a.routerCommand(), a.policyCommand(),
+			configure.ApplyCommand(a), configure.PlanCommand(a), configure.ImportCommand(a), configure.CustomerCommand(a), configure.DocumentCommand(a),
+			configure.LinksCommand(a), routers.RouterCommand(a), configure.PolicyCommand(a),
 		},
-		"administer": {a.initCommand(), a.checkCommand(), a.clusterCommand(), a.auditCommand(), a.pkiCommand(), a.tokenCommand(), a.versionCommand()},
-		"daemons":    {a.serveCommand(), a.speakerCommand(), a.flowsCommand()},
-		"test":       {a.demoCommand(), a.drillCommand(), a.labCommand()},
+		"administer": {admin.InitCommand(a), admin.CheckCommand(a), admin.ClusterCommand(a), admin.AuditCommand(a), admin.PkiCommand(a), admin.TokenCommand(a), versionCommand(a)},
+		"daemons":    {daemon.ServeCommand(a), daemon.SpeakerCommand(a), daemon.FlowsCommand(a)},
+		"test":       {practice.DemoCommand(a), practice.DrillCommand(a), practice.LabCommand(a)},
 		"": {
-			exitCodesTopic(), reasonCodesTopic(), matchHelpTopic(), a.manCommand(root), a.permitProbesCommand(),
+			exitCodesTopic(), reasonCodesTopic(), matchHelpTopic(), manCommand(a, root), admin.PermitProbesCommand(a),
 		},
 	} {
 		for _, c := range commands {
@@ -81,30 +91,15 @@ func (a *app) rootCommand() *cobra.Command {
 	return root
 }
 
-// mandatorySuffix is appended to the usage text of a mandatory flag. checkMandatoryFlags removes it
-// when it quotes that text in an error.
-const mandatorySuffix = " (mandatory)"
-
 // checkMandatoryFlags returns a usage error that names and describes the first required flag that
 // is not set.
 func checkMandatoryFlags(cmd *cobra.Command) (err error) {
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		if err == nil && !f.Changed && slices.Contains(f.Annotations[cobra.BashCompOneRequiredFlag], "true") {
-			err = &client.UsageError{Text: fmt.Sprintf("--%s is missing: %s; see %s --help", f.Name, strings.TrimSuffix(f.Usage, mandatorySuffix), cmd.CommandPath())}
+			err = &client.UsageError{Text: fmt.Sprintf("--%s is missing: %s; see %s --help", f.Name, strings.TrimSuffix(f.Usage, cli.MandatorySuffix), cmd.CommandPath())}
 		}
 	})
 	return err
-}
-
-func splitCommaList(s string) []string {
-	var out []string
-	for part := range strings.SplitSeq(s, ",") {
-		part = strings.TrimSpace(part)
-		if part != "" {
-			out = append(out, part)
-		}
-	}
-	return out
 }
 
 // exitCodesTopic returns the help topic `tidegate help exit-codes`. Cobra treats a command without
@@ -145,4 +140,27 @@ func reasonCodesTopic() *cobra.Command {
 	}
 	w.Flush() //nolint:errcheck // a strings.Builder cannot fail
 	return &cobra.Command{Use: "reason-codes", Short: "what the codes of verdicts and refusals mean", Long: b.String()}
+}
+
+// run executes one command line and returns the exit code.
+func run(a *cli.App, ctx context.Context, args []string) int {
+	root := rootCommand(a)
+	root.SetArgs(args)
+	root.SetIn(a.Stdin)
+	root.SetOut(a.Stdout)
+	root.SetErr(a.Stderr)
+	err := root.ExecuteContext(ctx)
+	if err == nil {
+		return client.ExitDone
+	}
+	code := client.ExitCodeFor(err)
+	if _, printed := errors.AsType[*cli.PrintedError](err); printed {
+		return code
+	}
+	if !a.CommandStarted {
+		code = client.ExitUsage
+	}
+	a.PrintError(err)
+	a.PrintRetryHint(code)
+	return code
 }

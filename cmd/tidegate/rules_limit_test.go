@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/tidegate/tidegate/internal/cli/oncall"
 )
 
 // TestRulesShowsRateLimitOfEveryMitigation checks that the rules command shows every shared rate
@@ -13,7 +15,7 @@ func TestRulesShowsRateLimitOfEveryMitigation(t *testing.T) {
 	if code, _, stderr := s.run(s.pki.Admin, strings.Replace(inventory, "max_prefix: 100", "max_prefix: 1000", 1), "apply", "-f", "-"); code != 0 {
 		t.Fatalf("apply: exit code %d, want 0: %s", code, stderr)
 	}
-	const limits = firstRulePageSize + 2
+	const limits = oncall.FirstRulePageSize + 2
 	for i := range limits {
 		// Each mitigation has two targets, and so two rules that share its limit.
 		targets := fmt.Sprintf("203.0.113.%d,203.0.113.%d", 16+i, 128+i)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/tidegate/tidegate/internal/cli"
 	"github.com/tidegate/tidegate/internal/cli/output"
 )
 
@@ -19,8 +20,8 @@ import (
 //go:embed VERSION
 var release string
 
-func (a *app) versionCommand() *cobra.Command {
-	return a.newCommand("version", "print the release and the commit", "", exactArgs(),
+func versionCommand(a *cli.App) *cobra.Command {
+	return a.NewCommand("version", "print the release and the commit", "", cli.ExactArgs(),
 		func(_ context.Context, p *output.Printer, _ []string) error {
 			return p.Version(output.Version{Version: version(), Go: runtime.Version(), System: runtime.GOOS + "/" + runtime.GOARCH})
 		})

@@ -1,0 +1,44 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/tidegate/tidegate/internal/cli"
+	"github.com/tidegate/tidegate/internal/cli/client"
+	"github.com/tidegate/tidegate/internal/cli/configure"
+	"github.com/tidegate/tidegate/internal/cli/output"
+	"github.com/tidegate/tidegate/internal/node"
+)
+
+// CheckCommand returns the command "tidegate check".
+func CheckCommand(a *cli.App) *cobra.Command {
+	var file string
+	c := a.NewCommand("check --config FILE", "check a config file, certificates, directory and addresses",
+		"Checks a config file and the local resources that it refers to, and queries the flow store.\nIt does not start the node.",
+		cli.ExactArgs(),
+		func(ctx context.Context, p *output.Printer, _ []string) error {
+			cfg, err := cli.ReadNodeConfig(file)
+			if err != nil {
+				return err
+			}
+			found := append(node.Check(cfg, a.Now()), node.CheckFlows(ctx, cfg, a.Now())...)
+			found = append(found, configure.CheckImportTimer(file)...)
+			var rows []output.Finding
+			for _, f := range found {
+				rows = append(rows, output.Finding{Grade: string(f.Grade), What: f.What, Text: f.Text})
+			}
+			if err := p.Findings(rows); err != nil {
+				return err
+			}
+			if slices.ContainsFunc(found, func(f node.Finding) bool { return f.Grade == node.Bad }) {
+				return cli.MarkErrorAsPrinted(&client.UsageError{Text: fmt.Sprintf("config file %s did not pass all checks", file)})
+			}
+			return nil
+		})
+	cli.AddConfigFlag(c, &file)
+	return c
+}

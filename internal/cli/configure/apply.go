@@ -1,0 +1,179 @@
+package configure
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/internal/cli"
+	"github.com/tidegate/tidegate/internal/cli/client"
+	"github.com/tidegate/tidegate/internal/cli/output"
+	"github.com/tidegate/tidegate/internal/config/manifest"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+const applyLong = `Applies documents (Customer, ProtectedBlock, Network, Router, Profile, Upstream, Scrubber,
+Policy, Safeguards, Detector) to the cluster atomically. It reads a YAML or JSON file, all *.yaml,
+*.yml and *.json files below a directory, or standard input (-f -). If the documents protect more
+addresses, active mitigations are narrowed in the same step.
+
+  tidegate plan -f inventory/                     preview the changes
+  tidegate apply -f inventory/                    apply them
+  tidegate apply -f inventory/ --prune            also delete documents that are not in the files
+  tidegate document list -o yaml > copy.yaml      write the inventory to a file
+
+To remove protected address space or more than a few links, confirm the number of removals with
+--allow-removals N.
+
+A router profile without a recorded test run requires accept_untested: true in the Router document.
+--accept-untested sets this field in every Router document in the files that needs it.`
+
+const planLong = `Previews tidegate apply. It lists the documents and links that would change, the protected address
+space that would be removed, and the mitigations that would be narrowed or ended.
+Nothing is changed. The exit code is the same as for apply: 3 if the change would be refused.
+
+  tidegate plan -f inventory/
+  tidegate plan -f inventory/ --prune             treat the files as the complete inventory
+  tidegate plan -f inventory/ --routers DIR       list router subnets that would not be protected`
+
+func addFlags(f *cli.DocumentFlags, c *cobra.Command) {
+	c.Flags().StringArrayVarP(&f.Files, "file", "f", nil,
+		"file or directory with documents, or - for standard input; repeatable (mandatory)")
+	c.Flags().BoolVar(&f.Prune, "prune", false, "remove documents that are not in the files")
+	c.Flags().StringSliceVar(&f.Deletes, "delete", nil, "KIND/NAME of a document to delete in the same step, such as Customer/uni-a")
+	c.Flags().Uint32Var(&f.AllowRemovals, "allow-removals", 0, "number of links and protected blocks that you intend to remove")
+	c.Flags().BoolVar(&f.AcceptUntested, "accept-untested", false,
+		"accept router profiles without a recorded test run (sets accept_untested: true in their Router documents)")
+	c.MarkFlagRequired("file") //nolint:errcheck // fails only for a flag that does not exist
+}
+
+// parseDeleteFlags parses the values of --delete into document references.
+func parseDeleteFlags(f *cli.DocumentFlags) ([]*pb.DocumentRef, error) {
+	var out []*pb.DocumentRef
+	for _, text := range f.Deletes {
+		ref, err := parseDocumentRef(text)
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, ref)
+	}
+	return out, nil
+}
+
+// ApplyCommand returns the command "tidegate apply".
+func ApplyCommand(a *cli.App) *cobra.Command {
+	var f cli.DocumentFlags
+	var w cli.WriteFlags
+	var breakGlass bool
+	var vrps string
+	cmd := a.NewCommand("apply -f FILE|DIR", "apply documents from files to the inventory", applyLong, cli.ExactArgs(),
+		func(ctx context.Context, p *output.Printer, _ []string) error {
+			f.Size = api.NewApplySize()
+			docs, err := f.LoadDocuments(a)
+			if err != nil {
+				return err
+			}
+			if breakGlass {
+				if _, err := w.RequireReason(); err != nil {
+					return err
+				}
+			}
+			if err := checkUnmergedImports(a, ctx, docs, true); err != nil {
+				return err
+			}
+			if err := printRPKIFindingsWithCluster(a, ctx, vrps, docs); err != nil {
+				return err
+			}
+			if w.Reason == "" {
+				w.Reason = "apply " + strings.Join(f.Files, " ")
+			}
+			deletes, err := parseDeleteFlags(&f)
+			if err != nil {
+				return err
+			}
+			return applyDocuments(a, ctx, p, &pb.ApplyRequest{
+				RequestId: w.EnsureRequestID(a), Reason: w.Reason, Documents: docs, Deletes: deletes, Prune: f.Prune, AllowRemovals: f.AllowRemovals, BreakGlass: breakGlass,
+			}, f.Loaded)
+		})
+	addFlags(&f, cmd)
+	cli.AddBreakGlassFlag(cmd, &breakGlass)
+	addVRPsFlag(cmd, &vrps)
+	w.AddFlags(cmd)
+	cmd.Flags().Lookup("reason").Usage = `reason for the change (default "apply FILE")`
+	return cmd
+}
+
+// applyDocuments sends an apply request and prints its result. The argument loaded holds the
+// documents as they were read from files. If it is not empty, validation errors include their
+// positions in those files.
+func applyDocuments(a *cli.App, ctx context.Context, p *output.Printer, req *pb.ApplyRequest, loaded []*manifest.Document) error {
+	if !a.TimeoutGiven && api.GoesInParts(pb.InventoryService_Apply_FullMethodName, req) {
+		a.Timeout = max(a.Timeout, api.PartsTimeout)
+	}
+	return a.WithClientAndTimeout(ctx, func(ctx context.Context, c *client.Client) error {
+		r, err := c.Apply(ctx, req)
+		if err != nil {
+			return client.LocateViolations(err, loaded)
+		}
+		if err := p.Applied(r); err != nil {
+			return err
+		}
+		return cli.MarkErrorAsPrinted(client.RequestError(r.GetVerdict()))
+	})
+}
+
+// PlanCommand returns the command "tidegate plan".
+func PlanCommand(a *cli.App) *cobra.Command {
+	var f cli.DocumentFlags
+	var vrps string
+	var configurations []string
+	cmd := a.NewCommand("plan -f FILE|DIR", "preview the changes that apply would make", planLong, cli.ExactArgs(),
+		func(ctx context.Context, p *output.Printer, _ []string) error {
+			f.Size = api.NewApplySize()
+			docs, err := f.LoadDocuments(a)
+			if err != nil {
+				return err
+			}
+			deletes, err := parseDeleteFlags(&f)
+			if err != nil {
+				return err
+			}
+			if err := checkUnmergedImports(a, ctx, docs, false); err != nil {
+				return err
+			}
+			if err := printRPKIFindingsWithCluster(a, ctx, vrps, docs); err != nil {
+				return err
+			}
+			var saved routerBackups
+			if len(configurations) > 0 {
+				if saved, err = readRouterBackups(a, configurations, nil); err != nil {
+					return err
+				}
+			}
+			return a.WithClientAndTimeout(ctx, func(ctx context.Context, c *client.Client) error {
+				plan := &pb.PlanRequest{Documents: docs, Deletes: deletes, Prune: f.Prune, AllowRemovals: f.AllowRemovals}
+				if err := warnOfUnprotectedSubnets(a, ctx, c, saved, plan); err != nil {
+					return err
+				}
+				r, err := c.Plan(ctx, plan)
+				if err != nil {
+					return client.LocateViolations(err, f.Loaded)
+				}
+				if err := client.RequestError(r.GetVerdict()); err != nil {
+					if v := r.GetVerdict().GetViolations(); len(v) > 0 {
+						return client.UsageErrorWithPositions(v, f.Loaded)
+					}
+					return errors.Join(p.Planned(r), cli.MarkErrorAsPrinted(err))
+				}
+				return cmp.Or(p.Planned(r), saved.damageErr)
+			})
+		})
+	addFlags(&f, cmd)
+	addVRPsFlag(cmd, &vrps)
+	addRoutersFlag(a, cmd, &configurations)
+	return cmd
+}

@@ -1,0 +1,94 @@
+package configure
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/tidegate/tidegate/internal/cli"
+	"github.com/tidegate/tidegate/internal/cli/client"
+	"github.com/tidegate/tidegate/internal/cli/output"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// DocumentCommand returns the command "tidegate document".
+func DocumentCommand(a *cli.App) *cobra.Command {
+	return a.NewCommandGroup("document", "list and delete documents, and print one as YAML", "",
+		documentListCommand(a), documentGetCommand(a), documentDeleteCommand(a))
+}
+
+func documentListCommand(a *cli.App) *cobra.Command {
+	var kind string
+	c := a.NewLongRunningCommand("list", "list documents; with -o yaml, print the inventory in a form that apply accepts", "", cli.ExactArgs(),
+		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
+			return p.DocumentPages(a.DocumentPages(ctx, c, kind))
+		})
+	c.Flags().StringVar(&kind, "kind", "",
+		"list only this kind: Customer, ProtectedBlock, Network, Router, Profile, Upstream, Scrubber, Policy, Safeguards or Detector")
+	return c
+}
+
+func documentGetCommand(a *cli.App) *cobra.Command {
+	return a.NewClientCommand("get KIND/NAME", "print one document in a form that apply accepts", "", cli.ExactArgs("KIND/NAME"),
+		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
+			ref, err := parseDocumentRef(args[0])
+			if err != nil {
+				return err
+			}
+			r, err := c.GetDocument(ctx, &pb.GetDocumentRequest{Ref: ref})
+			if err != nil {
+				return err
+			}
+			return p.Document(r)
+		})
+}
+
+// parseDocumentRef parses a document reference of the form KIND/NAME.
+func parseDocumentRef(text string) (*pb.DocumentRef, error) {
+	kind, name, ok := strings.Cut(text, "/")
+	if !ok {
+		return nil, &client.UsageError{Text: fmt.Sprintf("%q is not KIND/NAME, e.g. Customer/uni-a", text)}
+	}
+	return &pb.DocumentRef{Kind: kind, Name: name}, nil
+}
+
+const deleteLong = `Deletes documents atomically. Deleting a customer ends its mitigations. To remove protected address
+space or more than a few links, confirm the number of removals with --allow-removals N.
+
+  tidegate document delete Customer/uni-a Policy/floods --reason "contract ended"`
+
+func documentDeleteCommand(a *cli.App) *cobra.Command {
+	var w cli.WriteFlags
+	var allow uint32
+	var breakGlass bool
+	cmd := a.NewClientCommand("delete KIND/NAME... --reason TEXT", "delete documents", deleteLong, cli.OneOrMoreArgs("KIND/NAME"),
+		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
+			reason, err := w.RequireReason()
+			if err != nil {
+				return err
+			}
+			req := &pb.ApplyRequest{Reason: reason, AllowRemovals: allow, BreakGlass: breakGlass}
+			for _, arg := range args {
+				ref, err := parseDocumentRef(arg)
+				if err != nil {
+					return err
+				}
+				req.Deletes = append(req.Deletes, ref)
+			}
+			req.RequestId = w.EnsureRequestID(a)
+			r, err := c.Apply(ctx, req)
+			if err != nil {
+				return err
+			}
+			if err := p.Applied(r); err != nil {
+				return err
+			}
+			return cli.MarkErrorAsPrinted(client.RequestError(r.GetVerdict()))
+		})
+	cmd.Flags().Uint32Var(&allow, "allow-removals", 0, "number of links and protected blocks that you intend to remove")
+	cli.AddBreakGlassFlag(cmd, &breakGlass)
+	w.AddFlags(cmd)
+	return cmd
+}

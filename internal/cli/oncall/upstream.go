@@ -1,0 +1,140 @@
+package oncall
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/tidegate/tidegate/internal/cli"
+	"github.com/tidegate/tidegate/internal/cli/client"
+	"github.com/tidegate/tidegate/internal/cli/output"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// UpstreamCommand returns the command "tidegate upstream".
+func UpstreamCommand(a *cli.App) *cobra.Command {
+	return a.NewCommandGroup("upstream", "show and report transit utilisation",
+		`When a transit circuit is full, see what fills it, and send the provider the filters:
+
+  tidegate upstream show
+  tidegate upstream request`,
+		upstreamListCommand(a), upstreamShowCommand(a), upstreamRequestCommand(a), upstreamLoadCommand(a))
+}
+
+func upstreamListCommand(a *cli.App) *cobra.Command {
+	return a.NewClientCommand("list", "show transit utilisation and the traffic that providers discard",
+		`A provider's transit links count as full when inbound traffic reaches 90 % of their capacity. Policies
+request a discard from the provider only then. Operators can request one at any time with
+tidegate mitigation start --upstream NAME.`, cli.ExactArgs(),
+		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
+			r, err := c.Upstreams.ListUpstreams(ctx, &pb.ListUpstreamsRequest{})
+			if err != nil {
+				return err
+			}
+			return p.Upstreams(r)
+		})
+}
+
+func upstreamLoadCommand(a *cli.App) *cobra.Command {
+	var over time.Duration
+	c := a.NewClientCommand("load NAME RATE", "report the inbound rate over all transit circuits of a provider",
+		`Use this command in scripts that poll interface counters. Report every few seconds, because each report
+is valid for 30 seconds.
+
+  tidegate upstream load transit-a 97Gbps --over 10s
+
+Interface counters omit 20 bytes per packet (preamble and inter-frame gap), so a flood of small packets
+saturates a circuit when the counters show 76 %. Report 8 × (bytes + 20 × packets) per second.`, cli.ExactArgs("NAME", "RATE"),
+		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
+			r, err := c.Upstreams.ReportLoad(ctx, &pb.ReportLoadRequest{Upstream: args[0], Rate: args[1], Over: cli.OptionalDuration(over)})
+			if err != nil {
+				return err
+			}
+			return p.LoadReported(r)
+		})
+	cli.DurationVar(c.Flags(), &over, "over", 0, "averaging time of the rate, e.g. 10s (default: an instantaneous value)")
+	return c
+}
+
+// ScrubberCommand returns the command "tidegate scrubber".
+func ScrubberCommand(a *cli.App) *cobra.Command {
+	return a.NewCommandGroup("scrubber", "show the health and load of scrubbers",
+		`A scrubber is defined by a Scrubber document. To divert all traffic for a target to it:
+
+  tidegate mitigation start --target ADDRESS --scrubber NAME --reason TEXT`, scrubberListCommand(a))
+}
+
+func scrubberListCommand(a *cli.App) *cobra.Command {
+	return a.NewClientCommand("list", "show the health and load of scrubbers, and the mitigations that use them",
+		`The load is the sum of the rates that detectors report for the diverted attacks. Mitigations fall back
+while their scrubber is down, full or disabled, or its health is unknown.`, cli.ExactArgs(),
+		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
+			r, err := c.Scrubbers.ListScrubbers(ctx, &pb.ListScrubbersRequest{})
+			if err != nil {
+				return err
+			}
+			return p.Scrubbers(r)
+		})
+}
+
+const upstreamRequestLong = `Prints one request that asks the provider to filter the floods on a transit circuit, whoever owns
+their targets. It is built from the circuit's flow samples, and includes the filters for the floods of
+the last hour. Send it to the provider unchanged. The command changes nothing.
+
+NAME may be left out if only one upstream exists or is full. Notes for you go to standard error.
+
+  tidegate upstream request
+  tidegate upstream request transit-a --format junos > request.txt`
+
+func upstreamRequestCommand(a *cli.App) *cobra.Command {
+	var requestFormat string
+	c := a.NewClientCommand("request [NAME]", "print the filters that the provider of a full circuit should apply", upstreamRequestLong, cobra.ArbitraryArgs,
+		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
+			r, err := c.Transit.AnalyzeTransit(ctx, &pb.AnalyzeTransitRequest{Upstream: strings.Join(args, ""), Format: strings.ToLower(requestFormat)})
+			if err != nil {
+				return err
+			}
+			if r.GetRequest() == "" && r.GetUnknown() != "" {
+				return fmt.Errorf("cannot prepare a request for %s: %s", r.GetUpstream(), r.GetUnknown())
+			}
+			return p.TransitRequest(r, a.Stderr)
+		})
+	c.Args = func(c *cobra.Command, args []string) error {
+		if len(args) == 0 {
+			return nil
+		}
+		return cli.ExactArgs("NAME")(c, args)
+	}
+	c.Flags().StringVar(&requestFormat, "format", "text", "output format: text, or a router configuration format: "+cli.FilterFormatNames())
+	return c
+}
+
+func upstreamShowCommand(a *cli.App) *cobra.Command {
+	return a.NewClientCommand("show [NAME]", "show what fills a transit circuit, and what to do",
+		`Shows the status and the load of the circuit, the floods that cross it, what the provider has been
+given, and the next action. Without NAME, it shows the congested circuits, or all if none is congested.`, cli.OptionalArg("NAME"),
+		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
+			r, err := c.Upstreams.ListUpstreams(ctx, &pb.ListUpstreamsRequest{})
+			if err != nil {
+				return err
+			}
+			selected := slices.DeleteFunc(slices.Clone(r.GetUpstreams()), func(u *pb.UpstreamStatus) bool {
+				if len(args) > 0 {
+					return u.GetName() != args[0]
+				}
+				congested := u.GetFull() || (u.GetIncident() != nil && u.GetIncident().GetEnded() == nil)
+				return !congested
+			})
+			switch {
+			case len(selected) > 0:
+				r.Upstreams = selected
+			case len(args) > 0:
+				return &client.NotFoundError{Text: fmt.Sprintf("there is no upstream %q; tidegate upstream list shows all", args[0])}
+			}
+			return p.Circuits(r)
+		})
+}

@@ -1,0 +1,2 @@
+// Package practice implements the demo, the drills and the commands of the lab.
+package practice
