@@ -42,6 +42,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tidegate/tidegate/bgp/internal/guard"
+	"github.com/tidegate/tidegate/bgp/internal/plan"
 	"github.com/tidegate/tidegate/bgp/internal/session"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
@@ -68,13 +70,13 @@ type Speaker struct {
 	latestSet *wanted.Set
 	// latestDiff describes how latestSet differs from the previous Set. It is nil before the first
 	// Set.
-	latestDiff *setDiff
+	latestDiff *plan.SetDiff
 	stopped    bool // true once Run has returned
 	// checkedRoutes holds the routes of the last Set that the planner has checked, sorted by key.
 	// It may lag behind latestSet.
-	checkedRoutes []*checkedRoute
+	checkedRoutes []*guard.CheckedRoute
 	workers       map[string]*runningWorker // keyed by router name
-	currentPlan   *routePlan                // the plan last assigned to the workers
+	currentPlan   *plan.Plan                // the plan last assigned to the workers
 	// drain is the active drain request, or nil if there is none. The value that it points to is
 	// immutable.
 	drain *wanted.Out
@@ -96,7 +98,7 @@ func New(cfg Config, deps Deps) (*Speaker, error) {
 		return nil, err
 	}
 	if deps.Elapsed == nil {
-		return nil, fmt.Errorf("%w: Deps.Elapsed is nil", ErrConfig)
+		return nil, fmt.Errorf("%w: Deps.Elapsed is nil", guard.ErrConfig)
 	}
 	if deps.Now == nil {
 		deps.Now = time.Now
@@ -136,7 +138,7 @@ func (s *Speaker) Set(ctx context.Context, w wanted.Set) error {
 	s.mu.Lock()
 	last := s.latestDiff
 	s.mu.Unlock()
-	change, err := validateAndDiffSet(last, &w)
+	change, err := plan.ValidateAndDiffSet(last, &w)
 	if err != nil {
 		return err
 	}
@@ -171,14 +173,14 @@ const clockCheckInterval = time.Second
 // immediately if the guard does not pass its self-test (ErrGuardToothless) or if Run was called
 // before (ErrAlreadyRan). Sessions are opened after the first call of Set, and start with the
 // routes of that Set.
-func (s *Speaker) Run(ctx context.Context) error { return s.run(ctx, (*guard).check) }
+func (s *Speaker) Run(ctx context.Context) error { return s.run(ctx, (*guard.Guard).Check) }
 
-func (s *Speaker) run(ctx context.Context, check guardCheckFunc) error {
+func (s *Speaker) run(ctx context.Context, check guard.CheckFunc) error {
 	if s.ran.Swap(true) {
 		return fmt.Errorf("cannot run: %w", ErrAlreadyRan)
 	}
 	defer s.markStopped()
-	if err := selfTestGuard(check); err != nil {
+	if err := guard.SelfTest(check); err != nil {
 		return err
 	}
 	unregister, err := s.registerMetrics()

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/internal/guard"
 	"github.com/tidegate/tidegate/bgp/internal/session"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
@@ -122,10 +123,6 @@ func (c Config) withDefaults() Config {
 // c.HoldTime otherwise.
 func (c *Config) holdTimeFor(r *wanted.Router) time.Duration { return cmp.Or(r.HoldTime, c.HoldTime) }
 
-func isInvalidHoldTime(t time.Duration) bool {
-	return t < 3*time.Second || t > 65535*time.Second || t%time.Second != 0
-}
-
 // Source returns the local source address for the session with r, or the zero Addr if the kernel
 // chooses it.
 func (c *Config) Source(r *wanted.Router) netip.Addr {
@@ -147,17 +144,17 @@ func (c *Config) Source(r *wanted.Router) netip.Addr {
 func (c Config) validate() error {
 	switch {
 	case c.ASN == 0:
-		return fmt.Errorf("%w: ASN is 0", ErrConfig)
+		return fmt.Errorf("%w: ASN is 0", guard.ErrConfig)
 	case !c.RouterID.Is4() || c.RouterID.IsUnspecified():
-		return fmt.Errorf("%w: router id %q is not a usable IPv4 address", ErrConfig, c.RouterID)
-	case isInvalidHoldTime(c.HoldTime):
-		return fmt.Errorf("%w: hold time %q is not a number of seconds from 3 to 65535", ErrConfig, c.HoldTime)
+		return fmt.Errorf("%w: router id %q is not a usable IPv4 address", guard.ErrConfig, c.RouterID)
+	case guard.IsInvalidHoldTime(c.HoldTime):
+		return fmt.Errorf("%w: hold time %q is not a number of seconds from 3 to 65535", guard.ErrConfig, c.HoldTime)
 	case c.StuckAfter < 0:
-		return fmt.Errorf("%w: StuckAfter %q is negative", ErrConfig, c.StuckAfter)
+		return fmt.Errorf("%w: StuckAfter %q is negative", guard.ErrConfig, c.StuckAfter)
 	case c.RestartTime < 0 || c.RestartTime > MaxRestartTime || c.RestartTime%time.Second != 0:
-		return fmt.Errorf("%w: restart time %q is not a number of seconds up to %s", ErrConfig, c.RestartTime, MaxRestartTime)
+		return fmt.Errorf("%w: restart time %q is not a number of seconds up to %s", guard.ErrConfig, c.RestartTime, MaxRestartTime)
 	case c.ResetAfter < 0:
-		return fmt.Errorf("%w: ResetAfter %q is negative", ErrConfig, c.ResetAfter)
+		return fmt.Errorf("%w: ResetAfter %q is negative", guard.ErrConfig, c.ResetAfter)
 	}
 	return nil
 }

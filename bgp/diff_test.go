@@ -16,6 +16,8 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/internal/guard"
+	"github.com/tidegate/tidegate/bgp/internal/plan"
 	"github.com/tidegate/tidegate/bgp/internal/session"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
@@ -41,7 +43,7 @@ func (m *setMutator) route(n int) *wanted.Route {
 	if n%4 == 2 {
 		p = ipv6Host(n)
 	}
-	match := matchForDestination(p)
+	match := guard.MatchForDestination(p)
 	r := &wanted.Route{
 		Kind: wanted.FlowSpec, Key: match.Key(), MED: m.rnd.Uint32N(3), NotAfter: m.now + 10_000, Urgency: m.rnd.Uint32N(3),
 		Rule: flowspec.Rule{Match: match, Actions: []flowspec.Action{flowspec.Discard()}}, Groups: []string{"edge", "core"},
@@ -98,7 +100,7 @@ func (m *setMutator) next(w *wanted.Set) *wanted.Set {
 }
 
 // describeRoutes formats the contents of each route, so that routes can be compared by value.
-func describeRoutes(js []*checkedRoute) []string {
+func describeRoutes(js []*guard.CheckedRoute) []string {
 	var out []string
 	for _, j := range js {
 		out = append(out, describeRoute(j))
@@ -106,15 +108,15 @@ func describeRoutes(js []*checkedRoute) []string {
 	return out
 }
 
-func describeRoute(j *checkedRoute) string {
-	s := j.route.Key.String() + " " + j.dst.String() + " " + j.actions.Extended + j.actions.IPv6Extended
-	if j.refusal != nil {
-		s += string(j.refusal.code)
+func describeRoute(j *guard.CheckedRoute) string {
+	s := j.Route.Key.String() + " " + j.Dst.String() + " " + j.Actions.Extended + j.Actions.IPv6Extended
+	if j.Refusal != nil {
+		s += string(j.Refusal.Code)
 	}
-	for _, g := range j.route.Groups {
+	for _, g := range j.Route.Groups {
 		s += " " + g
 	}
-	return s + " " + time.Duration(j.route.MED).String() + " " + time.Duration(j.route.NotAfter).String() + " " + time.Duration(j.route.Urgency).String()
+	return s + " " + time.Duration(j.Route.MED).String() + " " + time.Duration(j.Route.NotAfter).String() + " " + time.Duration(j.Route.Urgency).String()
 }
 
 // workerFixture is a planner and one peerWorker, without GoBGP.
@@ -150,7 +152,7 @@ func TestPropertyIncrementalUpdateEqualsFullReload(t *testing.T) {
 		to := assignment{router: wanted.Router{
 			Name: "r", Group: "edge", Carries: wanted.FlowSpec, IPv4: true, IPv6: true, MaxRoutes: []int{5, 15, 60}[seed%3], RulesPerSecond: int(seed % 2 * 3),
 		}}
-		var last *setDiff
+		var last *plan.SetDiff
 		for step := range 400 {
 			m.now += wanted.Instant(m.rnd.IntN(5))
 			if m.rnd.IntN(10) > 0 { // otherwise only time passes
@@ -158,7 +160,7 @@ func TestPropertyIncrementalUpdateEqualsFullReload(t *testing.T) {
 			}
 			skip := step > 0 && m.rnd.IntN(12) == 0 // the worker is busy and misses the plan
 			now := time.Unix(0, 0).Add(time.Duration(m.now) * 50 * time.Millisecond)
-			d, err := validateAndDiffSet(last, set)
+			d, err := plan.ValidateAndDiffSet(last, set)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -174,7 +176,7 @@ func TestPropertyIncrementalUpdateEqualsFullReload(t *testing.T) {
 			for _, w := range []*workerFixture{incremental, whole} {
 				a := to
 				if a.plan = w.b.buildPlan(m.now); w == whole {
-					a.plan.deltas = nil
+					a.plan.Deltas = nil
 				}
 				if !skip {
 					w.n.latestAssignment.Store(&a)
@@ -206,8 +208,8 @@ func TestPropertyIncrementalUpdateEqualsFullReload(t *testing.T) {
 // specialStates reports, by name, each condition under which the table of n differs from the plan.
 func specialStates(n *peerWorker) map[string]bool {
 	return map[string]bool{
-		"paced and behind": n.rib.pace.rate > 0 && n.rib.toAnnounce.size > 0, "paced without a session": n.rib.pace.rate > 0 && !n.peer.established,
-		"full": n.rib.budget.excludedCount() > 0, "at a learned limit": len(n.limits.byFamily) > 0 && n.rib.budget.excludedCount() > 0,
+		"paced and behind": n.rib.pace.rate > 0 && n.rib.toAnnounce.Size > 0, "paced without a session": n.rib.pace.rate > 0 && !n.peer.established,
+		"full": n.rib.budget.ExcludedCount() > 0, "at a learned limit": len(n.limits.byFamily) > 0 && n.rib.budget.ExcludedCount() > 0,
 		"withdrawals wait": len(n.rib.obsolete) > 0, "replacements wait": len(n.rib.outdated) > 0,
 		"suspects wait": len(n.suspects.queue) > 0, "on trial": len(n.suspects.trial) > 0, "quarantined": len(n.suspects.quarantined) > 0,
 	}
@@ -257,14 +259,14 @@ func compareCounts(t *testing.T, w *workerFixture) {
 	t.Helper()
 	var inTable [flowspec.IPv6 + 1]int
 	for _, e := range w.n.rib.table {
-		inTable[e.checked.family()]++
+		inTable[e.checked.Family()]++
 	}
 	if inTable != w.n.rib.tableSizes {
 		t.Errorf("tableSizes = %v, want %v as counted in the table", w.n.rib.tableSizes, inTable)
 	}
-	v := reportView{checkedRoutes: w.b.checkedRoutes, plan: w.b.lastPlan, wallTime: func(at wanted.Instant) time.Time { return time.Time{}.Add(time.Duration(at)) }}
+	v := plan.ReportView{CheckedRoutes: w.b.checkedRoutes, Plan: w.b.lastPlan, WallTime: func(at wanted.Instant) time.Time { return time.Time{}.Add(time.Duration(at)) }}
 	out := wanted.SessionStatus{Router: w.n.assigned.router}
-	v.withSessionReporter(&out, map[string]*runningWorker{"r": {peerWorker: w.n}}, func(r *sessionReporter) {
+	withSessionReporter(&v, &out, map[string]*runningWorker{"r": {peerWorker: w.n}}, func(r *sessionReporter) {
 		r.fillSessionState()
 		start := out
 		if _, known := r.unappliedDelta(); !known {
@@ -292,7 +294,7 @@ func sendRandomUpdates(rnd *rand.Rand, a, b *peerWorker, now time.Time) {
 		}
 		if pay {
 			for _, e := range n.rib.unacked { // in the order of the outbox
-				if k := e.checked.route.Key; k[len(k)-1]%3 == part && e.announcement.state.Load() == announceQueued {
+				if k := e.checked.Route.Key; k[len(k)-1]%3 == part && e.announcement.state.Load() == announceQueued {
 					break
 				}
 				n.markWritten(&e.announcement)
@@ -325,21 +327,21 @@ func compareFixtures(t *testing.T, quick, whole *workerFixture) {
 	q, w := quick.b, whole.b
 	same("checkedRoutes", describeRoutes(q.checkedRoutes), describeRoutes(w.checkedRoutes))
 	same("byUrgency", describeRoutes(q.byUrgency), describeRoutes(w.byUrgency))
-	same("plan", describeRoutes(q.lastPlan.routes), describeRoutes(w.lastPlan.routes))
+	same("plan", describeRoutes(q.lastPlan.Routes), describeRoutes(w.lastPlan.Routes))
 	same("deadline", q.deadline, w.deadline)
-	gone := func(p *routePlan) map[flowspec.Key][]string {
+	gone := func(p *plan.Plan) map[flowspec.Key][]string {
 		out := map[flowspec.Key][]string{}
-		for k, js := range p.unusable {
+		for k, js := range p.Unusable {
 			out[k] = describeRoutes(js)
 		}
 		return out
 	}
 	same("unusable", gone(q.lastPlan), gone(w.lastPlan))
 	x, y := quick.n, whole.n
-	same("toAnnounce", describeRoutes(x.rib.toAnnounce.all()), describeRoutes(y.rib.toAnnounce.all()))
-	for i, s := range x.rib.budget.shares {
-		same("over budget", describeRoutes(s.excluded.all()), describeRoutes(y.rib.budget.shares[i].excluded.all()))
-		same("admitted", s.admitted, y.rib.budget.shares[i].admitted)
+	same("toAnnounce", describeRoutes(x.rib.toAnnounce.All()), describeRoutes(y.rib.toAnnounce.All()))
+	for i, s := range x.rib.budget.Shares {
+		same("over budget", describeRoutes(s.Excluded.All()), describeRoutes(y.rib.budget.Shares[i].Excluded.All()))
+		same("admitted", s.Admitted, y.rib.budget.Shares[i].Admitted)
 	}
 	same("withheld", slices.Sorted(maps.Keys(x.rib.withheld.reasons)), slices.Sorted(maps.Keys(y.rib.withheld.reasons)))
 	same("withheld and planned", x.rib.withheld.plannedCount, y.rib.withheld.plannedCount)
@@ -364,7 +366,7 @@ func compareFixtures(t *testing.T, quick, whole *workerFixture) {
 	same("obsolete", entries(x, x.rib.obsolete), entries(y, y.rib.obsolete))
 	same("table", table(x), table(y))
 	outdated := func(n *peerWorker) []string {
-		live := slices.DeleteFunc(slices.Clone(n.rib.outdated), func(e *ribEntry) bool { return n.rib.table[e.checked.route.Key] != e })
+		live := slices.DeleteFunc(slices.Clone(n.rib.outdated), func(e *ribEntry) bool { return n.rib.table[e.checked.Route.Key] != e })
 		return slices.Sorted(slices.Values(entries(n, live)))
 	}
 	same("outdated", outdated(x), outdated(y))
@@ -389,36 +391,4 @@ func describeEntry(n *peerWorker, e *ribEntry) string {
 		s += " covers"
 	}
 	return s
-}
-
-// TestLaterPlansDoNotOverwriteEarlierDeltas builds a long sequence of route plans whose lists of
-// changes (deltas) share a backing array. Each plan must still report its own change, and the
-// number and size of the stored deltas must stay limited.
-func TestLaterPlansDoNotOverwriteEarlierDeltas(t *testing.T) {
-	// Plan i adds the one route added[i].
-	routes := make([]*checkedRoute, 10)
-	plans, added := []*routePlan{{}}, []*checkedRoute{nil}
-	for i := 1; i <= 3*maxDeltas; i++ {
-		p := &routePlan{number: uint64(i), routes: routes}
-		added = append(added, &checkedRoute{})
-		p.recordDelta(plans[i-1], planDelta{added: added[i : i+1]})
-		plans = append(plans, p)
-	}
-	for i := 1; i < len(plans); i++ {
-		if d, known := plans[i].deltaSince(plans[i-1]); !known || !slices.Equal(d.added, added[i:i+1]) {
-			t.Fatalf("plan %d: deltaSince(previous) = %d added routes, %t; want only the plan's own route, true", i, len(d.added), known)
-		}
-	}
-	// A plan remembers the deltas of exactly maxDeltas earlier plans.
-	last := plans[len(plans)-1]
-	if d, known := last.deltaSince(plans[2*maxDeltas]); !known || len(d.added) != maxDeltas {
-		t.Errorf("deltaSince(%d plans earlier) = %d added routes, %t; want %d, true", maxDeltas, len(d.added), known, maxDeltas)
-	}
-	if _, known := last.deltaSince(plans[2*maxDeltas-1]); known {
-		t.Errorf("deltaSince(more than %d plans earlier): known = true, want false", maxDeltas)
-	}
-	long := &routePlan{number: last.number + 1, routes: routes}
-	if long.recordDelta(last, planDelta{removed: added}); len(long.deltas) > 0 {
-		t.Errorf("after a delta that is larger than the plan: %d deltas are kept, want 0", len(long.deltas))
-	}
 }

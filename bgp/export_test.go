@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/internal/plan"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
@@ -46,7 +47,7 @@ func (s *Speaker) WorkerRevision(router string) uint64 {
 	n := s.workerSnapshot()[router]
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.assigned.plan.revision
+	return n.assigned.plan.Revision
 }
 
 // Reminder returns a function that runs the planner's drain handling for a given instant, as Run
@@ -99,14 +100,14 @@ func (s *Speaker) MetricCounts(router string) (kept, counted RouteCounts) {
 	defer n.mu.Unlock()
 	var all wanted.SessionStatus
 	n.rib.forEachRouteProgress(func(_ flowspec.Key, w routeProgress) { countRouteState(&all, w.state) })
-	for _, j := range n.rib.toAnnounce.all() {
-		if n.rib.table[j.route.Key] == nil {
+	for _, j := range n.rib.toAnnounce.All() {
+		if n.rib.table[j.Route.Key] == nil {
 			all.Queued++
 		}
 	}
 	pending := n.rib.transitionalRoutes()
-	for _, j := range slices.Concat(n.rib.budget.shares[0].excluded.all(), n.rib.budget.shares[1].excluded.all()) {
-		if _, told := pending[j.route.Key]; !told {
+	for _, j := range slices.Concat(n.rib.budget.Shares[0].Excluded.All(), n.rib.budget.Shares[1].Excluded.All()) {
+		if _, told := pending[j.Route.Key]; !told {
 			all.OverBudget++
 		}
 	}
@@ -118,14 +119,14 @@ func (s *Speaker) MetricCounts(router string) (kept, counted RouteCounts) {
 // used until the router's worker has caught up.
 func (s *Speaker) ReportCounts(router string) (moving, all wanted.SessionStatus, ok bool) {
 	s.mu.Lock()
-	set, v := s.latestSet, reportView{checkedRoutes: s.checkedRoutes, plan: s.currentPlan, wallTime: func(wanted.Instant) time.Time { return time.Time{} }}
+	set, v := s.latestSet, plan.ReportView{CheckedRoutes: s.checkedRoutes, Plan: s.currentPlan, WallTime: func(wanted.Instant) time.Time { return time.Time{} }}
 	s.mu.Unlock()
 	for i := range set.Routers {
 		if set.Routers[i].Name != router {
 			continue
 		}
 		out := wanted.SessionStatus{Router: set.Routers[i], State: wanted.SessionIdle}
-		v.withSessionReporter(&out, s.workerSnapshot(), func(r *sessionReporter) {
+		withSessionReporter(&v, &out, s.workerSnapshot(), func(r *sessionReporter) {
 			r.fillSessionState()
 			start := out
 			ok = r.countRoutesIncrementally()

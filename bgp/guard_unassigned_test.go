@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"testing"
 
+	"github.com/tidegate/tidegate/bgp/internal/guard"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
@@ -28,8 +29,8 @@ func TestGuardPermitsOnlyFlowSpecInUnassignedSpace(t *testing.T) {
 			// The protected prefix 10.1.0.4/30 is the link that a row refers to.
 			set := &wanted.Set{Official: prefixes("10.0.0.0/16"), Protected: prefixes("10.1.0.4/30"), Unassigned: row.unassigned}
 			var got wanted.RefusalCode
-			if refused := new(Speaker).buildGuard(set).check(row.kind, matchForDestination(netip.MustParsePrefix(row.destination)), nil); refused != nil {
-				got = refused.code
+			if refused := new(Speaker).buildGuard(set).Check(row.kind, guard.MatchForDestination(netip.MustParsePrefix(row.destination)), nil); refused != nil {
+				got = refused.Code
 			}
 			if got != row.want {
 				t.Errorf("the refusal for %s is %q, want %q", row.destination, got, row.want)

@@ -5,38 +5,10 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/internal/plan"
 	"github.com/tidegate/tidegate/bgp/internal/session"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
-
-// A router that receives more routes than its max-prefix limit allows ends the session with a Cease
-// (RFC 4486), and drops all our routes. No single rule is at fault: the Router document specifies a
-// higher limit than the router enforces. The speaker learns the real limit per address family, from
-// the NOTIFICATION if that includes the limit, and otherwise from the number of routes that the
-// router had when it ended the session. The router is then sent no more than that until its
-// document changes, it ends a session for an administrative reason, an operator releases the limit,
-// or a probe shows that the limit was raised.
-
-// prefixLimit is the learned max-prefix limit of one router for one address family.
-type prefixLimit struct {
-	allowed       int // allowed is the number of routes that the router may currently receive.
-	rejectedCount int // rejectedCount is the number of routes at which the router ended the session.
-	// sessionEndedAt is when the router ended the session. It is reset to zero when the next
-	// session starts.
-	sessionEndedAt time.Time
-
-	// A probe raises the field allowed to test whether the router accepts more routes. A failed
-	// probe ends the session, so probes are made only if the router accepts the next session
-	// promptly, and only while routes are excluded by the budget. Probes follow each other quickly
-	// while the exact limit is unknown. After that they are rare, and test whether the limit was
-	// raised.
-	//
-	// probeAt is when the next probe starts, or when the running probe counts as passed. It is zero
-	// if no probe is scheduled.
-	probeAt    time.Time
-	probing    bool          // true while a probe is running
-	probeDelay time.Duration // delay before the next probe
-}
 
 const (
 	// minProbeDelay and maxProbeDelay bound the delay between a failed probe and the next one.
@@ -52,33 +24,33 @@ const (
 
 // isReached reports whether a router that has the given number of routes may receive no more. It
 // returns false if l is nil.
-func (l *prefixLimit) isReached(routes int) bool { return l != nil && routes >= l.allowed }
+func isReached(l *plan.PrefixLimit, routes int) bool { return l != nil && routes >= l.Allowed }
 
 // realLimitMayBeHigher reports whether the router's real limit may be higher than l.allowed, because
-// some route counts between l.allowed and l.rejectedCount have not been tried.
-func (l *prefixLimit) realLimitMayBeHigher() bool { return l.allowed+1 < l.rejectedCount }
+// some route counts between l.allowed and l.RejectedCount have not been tried.
+func realLimitMayBeHigher(l *plan.PrefixLimit) bool { return l.Allowed+1 < l.RejectedCount }
 
 // isProbeDue reports whether a max-prefix probe should end or start now. A running probe ends at
-// probeAt. A scheduled probe starts at probeAt, but only if the family budget s has excluded
+// ProbeAt. A scheduled probe starts at ProbeAt, but only if the family budget s has excluded
 // routes.
-func (l *prefixLimit) isProbeDue(now time.Time, s *familyBudget) bool {
-	timeReached := !l.probeAt.IsZero() && !now.Before(l.probeAt)
-	return timeReached && (l.probing || s.excluded.size > 0)
+func isProbeDue(l *plan.PrefixLimit, now time.Time, s *plan.FamilyBudget) bool {
+	timeReached := !l.ProbeAt.IsZero() && !now.Before(l.ProbeAt)
+	return timeReached && (l.Probing || s.Excluded.Size > 0)
 }
 
 // explainForOperator returns a message for the operator that describes the learned limit and how to
 // resolve it.
-func (l *prefixLimit) explainForOperator(f flowspec.Family, r *wanted.Router) string {
+func explainForOperator(l *plan.PrefixLimit, f flowspec.Family, r *wanted.Router) string {
 	return fmt.Sprintf("the router's max-prefix limit is lower than max_prefix in its Router document: "+
 		"it ended the session at %d %s routes, so it is now sent at most %d; "+
 		"raise the limit on the router and run tidegate speaker unquarantine %s on each node, or set max_prefix to the router's limit",
-		l.rejectedCount, f, l.allowed, r.Name)
+		l.RejectedCount, f, l.Allowed, r.Name)
 }
 
 // prefixLimits holds the max-prefix limits that were learned from one router.
 type prefixLimits struct {
 	*routerEnv
-	byFamily map[flowspec.Family]*prefixLimit
+	byFamily map[flowspec.Family]*plan.PrefixLimit
 	// acceptedCounts holds, per family, the highest number of routes that the router kept for long
 	// enough to count as accepted. It is nil until a session has ended because of a max-prefix
 	// limit.
@@ -104,11 +76,11 @@ func (ls *prefixLimits) learnLimit(rib *ribOut, notification *session.Notificati
 	newest := maxEnforcementDelay
 	for _, e := range rib.table {
 		if at := rib.peer.sentAt(&e.announcement); at != 0 {
-			sentCounts[e.checked.family()]++
+			sentCounts[e.checked.Family()]++
 			age := time.Duration(ended - at)
 			newest = min(newest, age)
 			if age >= ls.enforcementTimeout() {
-				accepted[e.checked.family()]++
+				accepted[e.checked.Family()]++
 			}
 		}
 	}
@@ -132,13 +104,13 @@ func (ls *prefixLimits) learnLimit(rib *ribOut, notification *session.Notificati
 			most = max(1, sentCounts[f]-1)
 		}
 		accepted[f] = min(accepted[f], most)
-		return ls.setLimit(f, prefixLimit{allowed: most, rejectedCount: most + 1}, now)
+		return ls.setLimit(f, plan.PrefixLimit{Allowed: most, RejectedCount: most + 1}, now)
 	}
 	f := likelyExceededFamily(sentCounts, accepted)
 	if f == 0 {
 		return ""
 	}
-	return ls.setLimit(f, prefixLimit{allowed: (accepted[f] + sentCounts[f]) / 2, rejectedCount: sentCounts[f]}, now)
+	return ls.setLimit(f, plan.PrefixLimit{Allowed: (accepted[f] + sentCounts[f]) / 2, RejectedCount: sentCounts[f]}, now)
 }
 
 // enforcementTimeout returns how long a router may take to end a session that has too many routes.
@@ -164,21 +136,21 @@ func likelyExceededFamily(sent, accepted map[flowspec.Family]int) flowspec.Famil
 
 // setLimit stores l as the limit for family f, sets the delay before the next probe, and returns
 // the explanation for the operator. The caller must hold mu.
-func (ls *prefixLimits) setLimit(f flowspec.Family, l prefixLimit, now time.Time) string {
-	l.sessionEndedAt, l.probeDelay = now, minProbeDelay
-	switch failed := ls.byFamily[f] != nil && ls.byFamily[f].probing; {
-	case l.realLimitMayBeHigher() && !failed:
-		l.probeDelay = 0 // Probe soon, because many routes may be excluded needlessly.
-	case !l.realLimitMayBeHigher() && failed:
-		l.probeDelay = min(max(minProbeDelay, 2*ls.byFamily[f].probeDelay), maxProbeDelay)
+func (ls *prefixLimits) setLimit(f flowspec.Family, l plan.PrefixLimit, now time.Time) string {
+	l.SessionEndedAt, l.ProbeDelay = now, minProbeDelay
+	switch failed := ls.byFamily[f] != nil && ls.byFamily[f].Probing; {
+	case realLimitMayBeHigher(&l) && !failed:
+		l.ProbeDelay = 0 // Probe soon, because many routes may be excluded needlessly.
+	case !realLimitMayBeHigher(&l) && failed:
+		l.ProbeDelay = min(max(minProbeDelay, 2*ls.byFamily[f].ProbeDelay), maxProbeDelay)
 	}
 	if ls.byFamily == nil {
-		ls.byFamily = make(map[flowspec.Family]*prefixLimit)
+		ls.byFamily = make(map[flowspec.Family]*plan.PrefixLimit)
 	}
 	ls.byFamily[f] = &l
 	ls.log.Error("router's max-prefix limit is lower than max_prefix in its Router document",
-		"family", f, "had", l.rejectedCount, "hears", l.allowed)
-	return l.explainForOperator(f, &ls.assigned.router)
+		"family", f, "had", l.RejectedCount, "hears", l.Allowed)
+	return explainForOperator(&l, f, &ls.assigned.router)
 }
 
 // scheduleProbes reschedules the max-prefix probes for a session that came up at upSince. It
@@ -187,17 +159,17 @@ func (ls *prefixLimits) setLimit(f flowspec.Family, l prefixLimit, now time.Time
 // mu.
 func (ls *prefixLimits) scheduleProbes(upSince, now time.Time) {
 	for _, l := range ls.byFamily {
-		if l.probing {
-			l.probeAt = now.Add(2 * ls.enforcementTimeout())
+		if l.Probing {
+			l.ProbeAt = now.Add(2 * ls.enforcementTimeout())
 		}
-		if !l.sessionEndedAt.IsZero() && upSince.Sub(l.sessionEndedAt) < quickReconnect {
-			l.probeAt = now.Add(max(l.probeDelay, 2*ls.enforcementTimeout()))
+		if !l.SessionEndedAt.IsZero() && upSince.Sub(l.SessionEndedAt) < quickReconnect {
+			l.ProbeAt = now.Add(max(l.ProbeDelay, 2*ls.enforcementTimeout()))
 			if ls.cfg.TrialAfter != nil {
 				// The nodes of a cluster probe one after another.
-				l.probeAt = l.probeAt.Add(ls.cfg.TrialAfter())
+				l.ProbeAt = l.ProbeAt.Add(ls.cfg.TrialAfter())
 			}
 		}
-		l.sessionEndedAt = time.Time{}
+		l.SessionEndedAt = time.Time{}
 	}
 }
 
@@ -215,22 +187,22 @@ func (n *peerWorker) advanceLimitProbes(now time.Time) {
 	defer n.mu.Unlock()
 	for f, l := range n.limits.byFamily {
 		switch {
-		case !l.isProbeDue(now, n.rib.budget.familyBudgetFor(f)):
-		case !l.probing:
-			l.allowed = (l.allowed + l.rejectedCount + 1) / 2
-			l.probing = true
-			l.probeAt = now.Add(2 * n.limits.enforcementTimeout())
-			n.log.Info("sending more routes to test the router's max-prefix limit", "family", f, "routes", l.allowed)
+		case !isProbeDue(l, now, n.rib.budget.FamilyBudgetFor(f)):
+		case !l.Probing:
+			l.Allowed = (l.Allowed + l.RejectedCount + 1) / 2
+			l.Probing = true
+			l.ProbeAt = now.Add(2 * n.limits.enforcementTimeout())
+			n.log.Info("sending more routes to test the router's max-prefix limit", "family", f, "routes", l.Allowed)
 		default:
-			l.probing = false
-			l.probeDelay = minProbeDelay
-			l.probeAt = now.Add(minProbeDelay)
-			if l.realLimitMayBeHigher() {
-				l.probeAt = now
+			l.Probing = false
+			l.ProbeDelay = minProbeDelay
+			l.ProbeAt = now.Add(minProbeDelay)
+			if realLimitMayBeHigher(l) {
+				l.ProbeAt = now
 			}
 			count := n.rib.routesPerFamily()[f]
 			n.limits.acceptedCounts[f] = count
-			if count >= l.rejectedCount {
+			if count >= l.RejectedCount {
 				delete(n.limits.byFamily, f)
 				n.log.Info("router accepts more routes than before; learned max-prefix limit cleared", "family", f, "routes", count)
 			}
@@ -246,16 +218,16 @@ func (ls *prefixLimits) restartProbeTimers(now time.Time) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	for _, l := range ls.byFamily {
-		if l.probing {
-			l.probeAt = now.Add(2 * ls.enforcementTimeout())
+		if l.Probing {
+			l.ProbeAt = now.Add(2 * ls.enforcementTimeout())
 		}
 	}
 }
 
 // anyProbeDue reports whether a probe for any family should start or end now.
-func (ls *prefixLimits) anyProbeDue(b *routeBudget, now time.Time) bool {
+func (ls *prefixLimits) anyProbeDue(b *plan.RouteBudget, now time.Time) bool {
 	for f, l := range ls.byFamily {
-		if l.isProbeDue(now, b.familyBudgetFor(f)) {
+		if isProbeDue(l, now, b.FamilyBudgetFor(f)) {
 			return true
 		}
 	}
@@ -272,7 +244,7 @@ func (rib *ribOut) routesPerFamily() [flowspec.IPv6 + 1]int {
 	}
 	for k, a := range rib.withdrawing {
 		if rib.table[k] == nil {
-			out[a.checked.family()]++
+			out[a.checked.Family()]++
 		}
 	}
 	return out

@@ -11,6 +11,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/internal/guard"
+	"github.com/tidegate/tidegate/bgp/internal/plan"
 	"github.com/tidegate/tidegate/bgp/internal/session"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
@@ -29,7 +31,7 @@ type limitSimulation struct {
 func newLimitSimulation(t *testing.T, wants, most map[flowspec.Family]int, lag time.Duration) *limitSimulation {
 	t.Helper()
 	l := &limitSimulation{now: time.Unix(1000, 0), limits: most, lag: lag}
-	p := &routePlan{number: 1}
+	p := &plan.Plan{Number: 1}
 	for f, count := range wants {
 		for i := range count {
 			a := netip.AddrFrom4([4]byte(binary.BigEndian.AppendUint32(nil, uint32(10<<24+i))))
@@ -37,9 +39,9 @@ func newLimitSimulation(t *testing.T, wants, most map[flowspec.Family]int, lag t
 				a = netip.AddrFrom16([16]byte(binary.BigEndian.AppendUint64([]byte{0x20, 1, 0xd, 0xb8, 0, 0, 0, 0}, uint64(i))))
 			}
 			dst := netip.PrefixFrom(a, a.BitLen())
-			match := matchForDestination(dst)
+			match := guard.MatchForDestination(dst)
 			route := wanted.Route{Kind: wanted.FlowSpec, Key: match.Key(), Rule: flowspec.Rule{Match: match}, Groups: []string{"edge"}, NotAfter: math.MaxInt64}
-			p.routes = append(p.routes, &checkedRoute{dst: dst, route: route})
+			p.Routes = append(p.Routes, &guard.CheckedRoute{Dst: dst, Route: route})
 		}
 	}
 	elapsed := func() wanted.Instant { return wanted.Instant(l.now.UnixNano()) }
@@ -53,7 +55,7 @@ func newLimitSimulation(t *testing.T, wants, most map[flowspec.Family]int, lag t
 func (l *limitSimulation) routeCounts() map[flowspec.Family]int {
 	has := map[flowspec.Family]int{}
 	for _, e := range l.n.rib.table {
-		has[e.checked.family()]++
+		has[e.checked.Family()]++
 	}
 	return has
 }

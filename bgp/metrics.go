@@ -113,7 +113,7 @@ func (c *metricsCollector) Collect(ch chan<- prometheus.Metric) {
 func (rib *ribOut) metricsSnapshot() (wanted.SessionStatus, peerCounters) {
 	rib.mu.Lock()
 	defer rib.mu.Unlock()
-	st := wanted.SessionStatus{State: rib.peer.state, Queued: rib.toAnnounce.size, OverBudget: rib.budget.excludedCount()}
+	st := wanted.SessionStatus{State: rib.peer.state, Queued: rib.toAnnounce.Size, OverBudget: rib.budget.ExcludedCount()}
 	// These table entries must not be counted as sent.
 	handled := make(map[*ribEntry]bool, len(rib.obsolete)+len(rib.outdated))
 	for _, e := range rib.obsolete {
@@ -124,7 +124,7 @@ func (rib *ribOut) metricsSnapshot() (wanted.SessionStatus, peerCounters) {
 	}
 	for _, e := range rib.outdated {
 		// The replacements of these entries are already counted in toAnnounce.
-		if rib.table[e.checked.route.Key] == e {
+		if rib.table[e.checked.Route.Key] == e {
 			handled[e] = true
 		}
 	}
@@ -145,7 +145,7 @@ func (rib *ribOut) metricsSnapshot() (wanted.SessionStatus, peerCounters) {
 	}
 	st.Queued += unacked
 	for _, no := range rib.withheld.reasons {
-		if no.code == wanted.RefusedQuarantined {
+		if no.Code == wanted.RefusedQuarantined {
 			st.Refused++ // The metrics report only quarantined routes as refused.
 		}
 	}

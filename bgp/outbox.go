@@ -171,7 +171,7 @@ func (o *outbox) write(changes []queuedUpdate, skip func(queuedUpdate) bool) err
 		// received part of it, and may have ended the session for that reason.
 		at := o.elapsed()
 		for _, c := range part {
-			updates = append(updates, session.Update{Path: c.checked.path, Withdraw: c.state == withdrawQueued, NextHop: c.nextHop()})
+			updates = append(updates, session.Update{Path: c.checked.Path, Withdraw: c.state == withdrawQueued, NextHop: c.nextHop()})
 			if c.state == announceQueued {
 				c.sentAt.Store(int64(at))
 			}

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/tidegate/tidegate/bgp/internal/guard"
 	"github.com/tidegate/tidegate/bgp/internal/session"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
@@ -22,7 +23,7 @@ func (*fakeSession) Unacknowledged() (q session.SendQueue, known bool) { return 
 func (*fakeSession) Close()                                            {}
 
 func newAnnouncement() *announcement {
-	return &announcement{checked: &checkedRoute{path: &session.Path{}}}
+	return &announcement{checked: &guard.CheckedRoute{Path: &session.Path{}}}
 }
 
 // TestOutboxInitialTableOmitsOnlyWithdrawnRoutes checks that a route that is replaced while the
@@ -37,7 +38,7 @@ func TestOutboxInitialTableOmitsOnlyWithdrawnRoutes(t *testing.T) {
 	stop := make(chan struct{})
 	close(stop)
 	o.run(stop, []queuedUpdate{replaced, withdrawn})
-	if want := []session.Update{{Path: replaced.checked.path}, {}}; !slices.Equal(want, c.sent) {
+	if want := []session.Update{{Path: replaced.checked.Path}, {}}; !slices.Equal(want, c.sent) {
 		t.Errorf("outbox sent the updates %v, want %v", c.sent, want)
 	}
 }
@@ -67,7 +68,7 @@ func TestOutboxSkipsSupersededAnnouncements(t *testing.T) {
 	if err := o.write(changes, queuedUpdate.isSuperseded); err != nil {
 		t.Fatal(err)
 	}
-	if want := []session.Update{{Path: stays.checked.path}, {Path: withdrawn.checked.path, Withdraw: true}, {Path: back.checked.path, Withdraw: true}}; !slices.Equal(want, c.sent) {
+	if want := []session.Update{{Path: stays.checked.Path}, {Path: withdrawn.checked.Path, Withdraw: true}, {Path: back.checked.Path, Withdraw: true}}; !slices.Equal(want, c.sent) {
 		t.Errorf("outbox sent the updates %v, want %v", c.sent, want)
 	}
 	if owed := o.progress.queued.Load(); owed != 0 || stays.state.Load() != announceSent || withdrawn.state.Load() != withdrawSent {

@@ -114,15 +114,15 @@ func (rib *ribOut) requeueTableForPacing(now time.Time) {
 // routes are waiting. Otherwise it sets the backlog to zero.
 func (rib *ribOut) moveQueueToBacklog() {
 	rib.backlog = 0
-	if rib.pace.rate > 0 && rib.toAnnounce.size > batchSize {
-		rib.backlog = rib.toAnnounce.size
+	if rib.pace.rate > 0 && rib.toAnnounce.Size > batchSize {
+		rib.backlog = rib.toAnnounce.Size
 	}
 }
 
 // tokensNeeded returns how many tokens the pacer must have before more routes of toAnnounce can be
 // sent.
 func (rib *ribOut) tokensNeeded() int {
-	if rib.toAnnounce.size > rib.backlog {
+	if rib.toAnnounce.Size > rib.backlog {
 		return 1
 	}
 	return rib.backlogBatchSize()
@@ -149,5 +149,5 @@ func (n *peerWorker) sendBacklog(now time.Time) {
 	n.rib.backlog = 0
 	for n.rib.queueUpdates(now) {
 	}
-	n.rib.backlog = min(before, n.rib.toAnnounce.size)
+	n.rib.backlog = min(before, n.rib.toAnnounce.Size)
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/internal/guard"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
@@ -74,15 +75,15 @@ func TestPacerReleasesRulesInBatches(t *testing.T) {
 // the backlog, which is sent only during turns (see turnQueue). A new route, or one that has become
 // more urgent, must not count as backlog.
 func TestRenewedRouteStaysInPacedBacklog(t *testing.T) {
-	route := func(key flowspec.Key, urgency uint32) *checkedRoute {
-		return &checkedRoute{route: wanted.Route{Key: key, Urgency: urgency}}
+	route := func(key flowspec.Key, urgency uint32) *guard.CheckedRoute {
+		return &guard.CheckedRoute{Route: wanted.Route{Key: key, Urgency: urgency}}
 	}
 	a, b, c := route("a", 0), route("b", 0), route("c", 0)
 	n := newIdleWorker(&routerEnv{})
 	n.rib.toAnnounce, n.rib.backlog = urgencyQueueOf(a, b, c), 3
 	// Route a is renewed, b is removed, c becomes more urgent and d is new. Only a remains backlog.
-	n.rib.updateAnnounceQueue([]*checkedRoute{a, b, c}, []*checkedRoute{route("a", 0), route("c", 1), route("d", 0)})
-	if n.rib.toAnnounce.size != 3 || n.rib.backlog != 1 || n.rib.toAnnounce.first().route.Key != "c" {
-		t.Errorf("after updateAnnounceQueue: backlog = %d, queue size = %d, first key = %q; want 1, 3, \"c\"", n.rib.backlog, n.rib.toAnnounce.size, string(n.rib.toAnnounce.first().route.Key))
+	n.rib.updateAnnounceQueue([]*guard.CheckedRoute{a, b, c}, []*guard.CheckedRoute{route("a", 0), route("c", 1), route("d", 0)})
+	if n.rib.toAnnounce.Size != 3 || n.rib.backlog != 1 || n.rib.toAnnounce.First().Route.Key != "c" {
+		t.Errorf("after updateAnnounceQueue: backlog = %d, queue size = %d, first key = %q; want 1, 3, \"c\"", n.rib.backlog, n.rib.toAnnounce.Size, string(n.rib.toAnnounce.First().Route.Key))
 	}
 }

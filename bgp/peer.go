@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/internal/guard"
+	"github.com/tidegate/tidegate/bgp/internal/plan"
 	"github.com/tidegate/tidegate/bgp/internal/session"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
@@ -95,7 +97,7 @@ func (s *peer) sentAt(a *announcement) wanted.Instant {
 // sameSessionSettings reports whether a and b agree in all settings whose change requires a new
 // session.
 func sameSessionSettings(a, b *wanted.Router) bool {
-	return a.Address == b.Address && portOf(a) == portOf(b) && a.ASN == b.ASN && a.Carries == b.Carries &&
+	return a.Address == b.Address && guard.PortOf(a) == guard.PortOf(b) && a.ASN == b.ASN && a.Carries == b.Carries &&
 		slices.Equal(a.Families(), b.Families()) &&
 		a.Password == b.Password && a.TTLSecurity == b.TTLSecurity && a.Multihop == b.Multihop && a.HoldTime == b.HoldTime && a.Unusable == b.Unusable
 }
@@ -177,8 +179,8 @@ func (s *peer) setLastError(why failure) {
 
 // canCarryRoute reports whether the session is established and has negotiated the kind and address
 // family of route j.
-func (s *peer) canCarryRoute(j *checkedRoute) bool {
-	return s.established && s.assigned.router.Carries == j.route.Kind && slices.Contains(s.families, j.family())
+func (s *peer) canCarryRoute(j *guard.CheckedRoute) bool {
+	return s.established && s.assigned.router.Carries == j.Route.Kind && slices.Contains(s.families, j.Family())
 }
 
 // lacksNeededFamily reports whether the plan has routes for the router in a configured address
@@ -186,7 +188,7 @@ func (s *peer) canCarryRoute(j *checkedRoute) bool {
 func (s *peer) lacksNeededFamily() bool {
 	r := &s.assigned.router
 	return slices.ContainsFunc(r.Families(), func(f flowspec.Family) bool {
-		return !slices.Contains(s.families, f) && s.assigned.plan.classes[routeClass{r.Carries, f, r.Group}] > 0
+		return !slices.Contains(s.families, f) && s.assigned.plan.Classes[plan.RouteClass{Kind: r.Carries, Family: f, Group: r.Group}] > 0
 	})
 }
 
@@ -201,7 +203,7 @@ func (s *peer) connect(ctx context.Context, now time.Time) {
 		return
 	}
 	r := s.assigned.router
-	r.Port = portOf(&r)
+	r.Port = guard.PortOf(&r)
 	s.conn = s.dial(ctx, session.Config{
 		ASN: s.cfg.ASN, RouterID: s.cfg.RouterID, Source: s.cfg.Source(&r), HoldTime: s.proposedHoldTime(), RestartTime: s.cfg.RestartTime,
 		Router: r, Label: s.label, Connecting: s.cfg.Connecting, Wake: s.wake, Cache: s.updateCache, Log: s.log,
@@ -227,7 +229,7 @@ func (s *peer) reasonNotToDial() string {
 			return why
 		}
 	}
-	return unusableReason(r)
+	return guard.UnusableReason(r)
 }
 
 // markUnusable puts the session into the invalid state and logs why the router is not dialled.

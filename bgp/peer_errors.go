@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/tidegate/tidegate/bgp/internal/guard"
 	"github.com/tidegate/tidegate/bgp/internal/session"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
@@ -72,7 +73,7 @@ func explainDialError(detail string, r *wanted.Router) string {
 	switch {
 	case strings.Contains(detail, "refused"):
 		return fmt.Sprintf("the router refuses connections to TCP port %d: BGP is not running there, or an access list rejects this node",
-			portOf(r))
+			guard.PortOf(r))
 	case strings.Contains(detail, "timeout") && r.Password != "" && r.TTLSecurity:
 		return "no answer from the router: most likely the MD5 passwords differ or TTL security is set only on this node; " +
 			"otherwise the router is not reachable"

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidegate/tidegate/bgp/internal/plan"
 	"github.com/tidegate/tidegate/bgp/internal/session"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
@@ -40,7 +41,7 @@ func TestClosedConnectionIsNotReportedAsTimeout(t *testing.T) {
 // and counted, and is followed by an immediate new attempt.
 func TestGoBGPFailureEndsSessionAndRedials(t *testing.T) {
 	n, now := newDiallingWorker(wanted.Router{}, func() wanted.Instant { return 1 }), time.Now()
-	n.assigned.plan, n.peer.established = &routePlan{}, true
+	n.assigned.plan, n.peer.established = &plan.Plan{}, true
 	n.deliverEvents(now, session.Ended{Failed: errors.New("no luck")})
 	if s := n.peer; s.established || n.peer.conn != nil || s.lastError != "GoBGP failed: no luck" || n.counters.engineFailures != 1 || s.connectAt.After(now) {
 		t.Errorf("engineFailures = %d, peer = %+v; want 1, and a closed session that has the GoBGP error and is due to be redialled", n.counters.engineFailures, s)

@@ -11,13 +11,14 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/internal/plan"
 	"github.com/tidegate/tidegate/bgp/internal/session"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
 // assignment is the input of one peerWorker: the shared plan, and the settings of its router.
 type assignment struct {
-	plan     *routePlan
+	plan     *plan.Plan
 	router   wanted.Router
 	withheld []wanted.Withheld // routes withheld from this router
 }
@@ -380,7 +381,7 @@ func (n *peerWorker) markSessionDown(why failure, ceased bool, now time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if rib := n.rib; n.peer.established {
-		rib.confirm.recordSessionLoss(n.elapsed()+wanted.Instant(n.peer.routeRetentionTime()), rib.confirm.revision < n.assigned.plan.revision || n.peer.endOfRIBDeferred)
+		rib.confirm.recordSessionLoss(n.elapsed()+wanted.Instant(n.peer.routeRetentionTime()), rib.confirm.revision < n.assigned.plan.Revision || n.peer.endOfRIBDeferred)
 		rib.resync.retainedPlan = cmp.Or(rib.resync.retainedPlan, n.assigned.plan)
 	}
 	n.rib.needsSelection = n.rib.needsSelection || n.peer.established && n.peer.lacksNeededFamily()
@@ -466,7 +467,7 @@ func (n *peerWorker) nextStepDelay(now time.Time) time.Duration {
 		d = min(d, max(ackPollInterval, every))
 	}
 	if s.established && s.endOfRIBDeferred {
-		d = min(d, max(pacedBatchInterval, time.Duration(n.assigned.plan.incompleteUntil-n.elapsed())))
+		d = min(d, max(pacedBatchInterval, time.Duration(n.assigned.plan.IncompleteUntil-n.elapsed())))
 	}
 	if len(n.suspects.trial)+len(n.suspects.queue) > 0 {
 		d = min(d, trialPollInterval)
@@ -474,7 +475,7 @@ func (n *peerWorker) nextStepDelay(now time.Time) time.Duration {
 	if len(n.limits.byFamily) > 0 {
 		d = min(d, time.Second)
 	}
-	if s.established && n.rib.toAnnounce.size > 0 {
+	if s.established && n.rib.toAnnounce.Size > 0 {
 		if w := n.rib.pace.delayUntilAvailable(n.rib.tokensNeeded(), now); w > 0 {
 			d = min(d, w)
 		}
@@ -485,11 +486,11 @@ func (n *peerWorker) nextStepDelay(now time.Time) time.Duration {
 	at := n.elapsed()
 	d = min(d, clockCheckInterval)
 	for _, e := range n.rib.obsolete {
-		d = min(d, max(time.Millisecond, min(n.rib.withdrawDeadlines[e].Sub(now), time.Duration(e.checked.route.NotAfter-at))))
+		d = min(d, max(time.Millisecond, min(n.rib.withdrawDeadlines[e].Sub(now), time.Duration(e.checked.Route.NotAfter-at))))
 	}
 	for _, e := range n.rib.outdated {
-		if n.rib.table[e.checked.route.Key] == e {
-			d = min(d, max(time.Millisecond, time.Duration(e.checked.route.NotAfter-at)))
+		if n.rib.table[e.checked.Route.Key] == e {
+			d = min(d, max(time.Millisecond, time.Duration(e.checked.Route.NotAfter-at)))
 		}
 	}
 	return d

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/internal/guard"
+	"github.com/tidegate/tidegate/bgp/internal/plan"
 	"github.com/tidegate/tidegate/bgp/internal/session"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
@@ -15,7 +17,7 @@ func manyRoutes(n int, revision uint64) *wanted.Set {
 	w := &wanted.Set{Revision: revision, LeaseUntil: 1 << 62, Official: prefixes("10.0.0.0/8"), Protected: prefixes("10.255.0.0/16")}
 	for i := range n {
 		p := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)}), 32)
-		m := matchForDestination(p)
+		m := guard.MatchForDestination(p)
 		w.Routes = append(w.Routes, &wanted.Route{
 			Kind: wanted.FlowSpec, Key: m.Key(), NotAfter: 1 << 62, Groups: []string{"edge"},
 			Rule: flowspec.Rule{Match: m, Actions: []flowspec.Action{flowspec.Discard()}},
@@ -24,14 +26,14 @@ func manyRoutes(n int, revision uint64) *wanted.Set {
 	return w
 }
 
-// checkedRouteFor returns the planner's checkedRoute for r, or an empty one if there is none.
-func checkedRouteFor(b *planner, r *wanted.Route) *checkedRoute {
+// checkedRouteFor returns the planner's CheckedRoute for r, or an empty one if there is none.
+func checkedRouteFor(b *planner, r *wanted.Route) *guard.CheckedRoute {
 	for _, j := range b.checkedRoutes {
-		if j.route.Key == r.Key && slices.Equal(j.route.Groups, r.Groups) {
+		if j.Route.Key == r.Key && slices.Equal(j.Route.Groups, r.Groups) {
 			return j
 		}
 	}
-	return &checkedRoute{}
+	return &guard.CheckedRoute{}
 }
 
 func newTestPlanner(tb testing.TB) *planner {
@@ -64,10 +66,10 @@ func TestReusedRouteChecksEqualFreshChecks(t *testing.T) {
 			t.Errorf("planner has %d checked routes, want %d", len(b.checkedRoutes), len(second.Routes))
 		}
 		for i, r := range second.Routes {
-			got, want := checkedRouteFor(b, r), checkRoute(b.guard, r)
-			if (got.refusal == nil) != (want.refusal == nil) || got.route.MED != r.MED || got.route.NotAfter != r.NotAfter ||
-				got.route.Urgency != r.Urgency || got.route.Groups[0] != r.Groups[0] ||
-				got.refusal == nil && (got.actions != want.actions || string(got.nlri) != string(want.nlri)) {
+			got, want := checkedRouteFor(b, r), guard.CheckRoute(b.guard, r)
+			if (got.Refusal == nil) != (want.Refusal == nil) || got.Route.MED != r.MED || got.Route.NotAfter != r.NotAfter ||
+				got.Route.Urgency != r.Urgency || got.Route.Groups[0] != r.Groups[0] ||
+				got.Refusal == nil && (got.Actions != want.Actions || string(got.NLRI) != string(want.NLRI)) {
 				t.Errorf("route %d: reused check result = %+v, want %+v as from a fresh check", i, got, want)
 			}
 		}
@@ -79,14 +81,14 @@ func TestReusedRouteChecksEqualFreshChecks(t *testing.T) {
 func TestUpstreamRouteIsRecheckedAfterChange(t *testing.T) {
 	p := netip.MustParsePrefix("203.0.113.7/32")
 	set := wanted.Set{
-		Revision: 1, LeaseUntil: 1 << 62, Official: prefixes("203.0.113.0/24"), Upstreams: selfTestServices(),
+		Revision: 1, LeaseUntil: 1 << 62, Official: prefixes("203.0.113.0/24"), Upstreams: guard.SelfTestServices(),
 		Routes: []*wanted.Route{{
-			Kind: wanted.Upstream, Key: wanted.UpstreamKey(p), NotAfter: 1 << 62, Rule: flowspec.Rule{Match: matchForDestination(p)},
+			Kind: wanted.Upstream, Key: wanted.UpstreamKey(p), NotAfter: 1 << 62, Rule: flowspec.Rule{Match: guard.MatchForDestination(p)},
 			Groups: []string{"edge1", "edge2"}, Upstreams: []string{"a"},
 		}},
 	}
 	// Upstream "a" is reached by edge1 and edge2, and upstream "b" only by edge2 (see
-	// selfTestServices). No upstream lists edge3.
+	// SelfTestServices). No upstream lists edge3.
 	for _, c := range []struct {
 		name   string
 		change func(*wanted.Set, *wanted.Route)
@@ -105,38 +107,27 @@ func TestUpstreamRouteIsRecheckedAfterChange(t *testing.T) {
 			b.loadFullSet(&set)
 			before := b.checkedRoutes[0]
 			next, route := set, *set.Routes[0]
-			next.Revision, next.Upstreams, next.Routes = 2, selfTestServices(), []*wanted.Route{&route}
+			next.Revision, next.Upstreams, next.Routes = 2, guard.SelfTestServices(), []*wanted.Route{&route}
 			c.change(&next, &route)
 			b.loadFullSet(&next)
 			j := b.checkedRoutes[0]
-			if j.refusal != nil || (j == before) != c.reused {
-				t.Errorf("refusal = %+v, reused = %t; want nil, %t", j.refusal, j == before, c.reused)
+			if j.Refusal != nil || (j == before) != c.reused {
+				t.Errorf("refusal = %+v, reused = %t; want nil, %t", j.Refusal, j == before, c.reused)
 			}
 			var got []string
 			for _, name := range []string{"edge1", "edge2", "edge3"} {
 				r := wanted.Router{Name: name, Group: name, Carries: wanted.Upstream, DiscardIPv4: netip.MustParseAddr("192.0.2.66")}
-				if isRecipient(&r, &j.route) && refusalForRouter(&r, j) == nil {
+				if isRecipient(&r, &j.Route) && guard.RefusalForRouter(&r, j) == nil {
 					got = append(got, name)
 				}
 			}
 			if !slices.Equal(got, c.want) {
 				t.Errorf("recipients = %v, want %v", got, c.want)
 			}
-			if want := checkRoute(b.guard, &route); !j.sameAttributes(want) || j.path == nil {
-				t.Errorf("tags = %v, has path = %t; want the attributes of a fresh check, with tags %v, and a path", j.tags, j.path != nil, want.tags)
+			if want := guard.CheckRoute(b.guard, &route); !j.SameAttributes(want) || j.Path == nil {
+				t.Errorf("tags = %v, has path = %t; want the attributes of a fresh check, with tags %v, and a path", j.Tags, j.Path != nil, want.Tags)
 			}
 		})
-	}
-}
-
-// TestUpstreamRouterInAnotherGroupIsRefused checks that upstream routes are refused at a router
-// whose group is not its own name. It would otherwise receive routes that were checked for another
-// router.
-func TestUpstreamRouterInAnotherGroupIsRefused(t *testing.T) {
-	j := &checkedRoute{route: wanted.Route{Kind: wanted.Upstream, Groups: []string{"edge1"}, Rule: flowspec.Rule{Match: flowspec.Match{Family: flowspec.IPv4}}}}
-	r := wanted.Router{Name: "edge2", Group: "edge1", Carries: wanted.Upstream, DiscardIPv4: netip.MustParseAddr("192.0.2.66")}
-	if no := refusalForRouter(&r, j); no == nil || no.code != wanted.RefusedUpstream {
-		t.Errorf("refusalForRouter(edge2 in group edge1) = %+v, want RefusedUpstream", no)
 	}
 }
 
@@ -151,7 +142,7 @@ func BenchmarkSetDiff(b *testing.B) {
 			bo := newTestPlanner(b)
 			sets := []*wanted.Set{manyRoutes(10_000, 1), manyRoutes(10_000, 1)}
 			sets[1].Routes = append(sets[0].Routes[:9_999:9_999], manyRoutes(10_001, 1).Routes[10_000])
-			var last *setDiff
+			var last *plan.SetDiff
 			bo.loadFullSet(sets[0])
 			i := 0
 			for b.Loop() {
@@ -160,14 +151,14 @@ func BenchmarkSetDiff(b *testing.B) {
 					bo.set, last = nil, nil
 				}
 				w := sets[i%2]
-				d, err := validateAndDiffSet(last, w)
+				d, err := plan.ValidateAndDiffSet(last, w)
 				if err != nil {
 					b.Fatal(err)
 				}
 				bo.loadSet(w, d)
 				last = d
-				if p := bo.buildPlan(1); len(p.routes) != 10_000 {
-					b.Fatalf("plan has %d routes, want 10000", len(p.routes))
+				if p := bo.buildPlan(1); len(p.Routes) != 10_000 {
+					b.Fatalf("plan has %d routes, want 10000", len(p.Routes))
 				}
 			}
 		})

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/internal/guard"
+	"github.com/tidegate/tidegate/bgp/internal/plan"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
@@ -20,17 +22,17 @@ func (s *Speaker) Status() wanted.Status { return s.Report(wanted.AllRoutes()) }
 func (s *Speaker) Report(p wanted.Part) wanted.Status {
 	st := s.statusSummary()
 	s.mu.Lock()
-	set, v := s.latestSet, reportView{checkedRoutes: s.checkedRoutes, plan: s.currentPlan}
-	if s.drain != nil && (v.plan == nil || !v.plan.drained) {
+	set, v := s.latestSet, plan.ReportView{CheckedRoutes: s.checkedRoutes, Plan: s.currentPlan}
+	if s.drain != nil && (v.Plan == nil || !v.Plan.Drained) {
 		// The planner has not published the plan for the drain yet, so anticipate it.
-		v.plan = &routePlan{drained: true, withdrawAll: true}
+		v.Plan = &plan.Plan{Drained: true, WithdrawAll: true}
 	}
 	s.mu.Unlock()
 	if set == nil {
 		return st
 	}
 	now := s.deps.Now()
-	v.wallTime = func(at wanted.Instant) time.Time {
+	v.WallTime = func(at wanted.Instant) time.Time {
 		if at == 0 {
 			return time.Time{}
 		}
@@ -43,7 +45,7 @@ func (s *Speaker) Report(p wanted.Part) wanted.Status {
 		out := &st.Sessions[i]
 		out.Router, out.State = set.Routers[i], wanted.SessionIdle
 		out.Router.Password = ""
-		v.withSessionReporter(out, members, func(r *sessionReporter) {
+		withSessionReporter(&v, out, members, func(r *sessionReporter) {
 			r.fillSessionState()
 			if p.Most == 0 {
 				r.switchToWorkersLatestPlan()
@@ -55,10 +57,10 @@ func (s *Speaker) Report(p wanted.Part) wanted.Status {
 		})
 	}
 	if p.Most > 0 {
-		p.Until, st.Cut = v.pageEnd(p, unwanted)
+		p.Until, st.Cut = pageEnd(&v, p, unwanted)
 		for i := range st.Sessions {
 			if out := &st.Sessions[i]; p.Router == "" || p.Router == out.Router.Name {
-				v.withSessionReporter(out, members, func(r *sessionReporter) { r.appendRouteStatuses(p) })
+				withSessionReporter(&v, out, members, func(r *sessionReporter) { r.appendRouteStatuses(p) })
 			}
 		}
 	}
@@ -92,7 +94,7 @@ func (s *Speaker) statusSummary() wanted.Status {
 	}
 	st.Out = s.drain
 	if s.currentPlan != nil {
-		st.Settled = s.currentPlan.revision
+		st.Settled = s.currentPlan.Revision
 	} else if s.latestSet != nil && s.cfg.Restarted {
 		// The first plan is not published yet, so no router has been dialled.
 		for i := range s.latestSet.Routers {
@@ -172,15 +174,15 @@ func (rib *ribOut) transitionalRoutes() map[flowspec.Key]routeProgress {
 		out[k] = w
 	}
 	for _, e := range rib.outdated {
-		if k := e.checked.route.Key; rib.table[k] == e {
+		if k := e.checked.Route.Key; rib.table[k] == e {
 			record(k, rib.queuedRouteState(), &e.announcement)
 		}
 	}
 	for _, e := range rib.obsolete {
 		if rib.peer.canCarryRoute(e.checked) {
-			record(e.checked.route.Key, wanted.RouteSuperseded, &e.announcement)
+			record(e.checked.Route.Key, wanted.RouteSuperseded, &e.announcement)
 		} else {
-			record(e.checked.route.Key, "", nil)
+			record(e.checked.Route.Key, "", nil)
 		}
 	}
 	for k, a := range rib.withdrawing {
@@ -193,7 +195,7 @@ func (rib *ribOut) transitionalRoutes() map[flowspec.Key]routeProgress {
 
 // isQueued reports whether the planned route with key k is in toAnnounce. The caller must hold mu.
 func (rib *ribOut) isQueued(k flowspec.Key) bool {
-	return rib.toAnnounce.size > 0 && rib.toAnnounce.contains(rib.plannedRoute(k))
+	return rib.toAnnounce.Size > 0 && rib.toAnnounce.Contains(rib.plannedRoute(k))
 }
 
 // queuedRouteState returns the state to report for the routes in toAnnounce.
@@ -236,17 +238,10 @@ func (e *ribEntry) progress(s *peer) routeProgress {
 	return w
 }
 
-// reportView is the snapshot of routes and plan from which a status report is built.
-type reportView struct {
-	checkedRoutes []*checkedRoute // sorted by key
-	plan          *routePlan
-	wallTime      func(wanted.Instant) time.Time
-}
-
 // sessionReporter fills in the status of one session. It reads the state of the router's worker, so
 // the worker's mu must be held while it is used.
 type sessionReporter struct {
-	*reportView
+	*plan.ReportView
 	out          *wanted.SessionStatus
 	worker       *peerWorker
 	transitional map[flowspec.Key]routeProgress
@@ -257,16 +252,16 @@ type sessionReporter struct {
 
 // withSessionReporter calls f with a sessionReporter that fills in the status out, while holding
 // the mutex of that router's worker. If the router has no worker yet, an idle one is used.
-func (v *reportView) withSessionReporter(out *wanted.SessionStatus, workers map[string]*runningWorker, f func(*sessionReporter)) {
+func withSessionReporter(v *plan.ReportView, out *wanted.SessionStatus, workers map[string]*runningWorker, f func(*sessionReporter)) {
 	n := newIdleWorker(&routerEnv{})
 	if m := workers[out.Router.Name]; m != nil {
 		n = m.peerWorker
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	r := &sessionReporter{reportView: v, out: out, worker: n, transitional: n.rib.transitionalRoutes(), limitTexts: make(map[flowspec.Family]string, len(n.limits.byFamily))}
+	r := &sessionReporter{ReportView: v, out: out, worker: n, transitional: n.rib.transitionalRoutes(), limitTexts: make(map[flowspec.Family]string, len(n.limits.byFamily))}
 	for f, l := range n.limits.byFamily {
-		r.limitTexts[f] = l.explainForOperator(f, &n.assigned.router)
+		r.limitTexts[f] = explainForOperator(l, f, &n.assigned.router)
 	}
 	f(r)
 }
@@ -275,10 +270,10 @@ func (v *reportView) withSessionReporter(out *wanted.SessionStatus, workers map[
 // Set, and the routes still being withdrawn, whose keys are in the argument unwanted. If more than
 // p.Most keys match, both results are the last key that fits. Otherwise the results are p.Until and
 // "". It may delete keys from unwanted.
-func (v *reportView) pageEnd(p wanted.Part, unwanted map[flowspec.Key]bool) (until, cut flowspec.Key) {
+func pageEnd(v *plan.ReportView, p wanted.Part, unwanted map[flowspec.Key]bool) (until, cut flowspec.Key) {
 	var keys []flowspec.Key
-	for _, j := range v.routesInKeyRange(p) {
-		k := j.route.Key
+	for _, j := range routesInKeyRange(v, p) {
+		k := j.Route.Key
 		delete(unwanted, k)
 		if len(keys) == 0 || keys[len(keys)-1] != k {
 			keys = append(keys, k)
@@ -301,49 +296,39 @@ func (v *reportView) pageEnd(p wanted.Part, unwanted map[flowspec.Key]bool) (unt
 
 // routesInKeyRange returns the checked routes whose keys p selects, without applying the page size
 // p.Most.
-func (v *reportView) routesInKeyRange(p wanted.Part) []*checkedRoute {
+func routesInKeyRange(v *plan.ReportView, p wanted.Part) []*guard.CheckedRoute {
 	if len(p.Keys) > 0 {
-		var out []*checkedRoute
+		var out []*guard.CheckedRoute
 		for _, k := range p.Keys {
 			if p.Has(k) {
-				out = append(out, v.routesFor(k)...)
+				out = append(out, v.RoutesFor(k)...)
 			}
 		}
 		return out
 	}
 	// The search never matches, so it finds the first route with a key greater than k.
-	after := func(j *checkedRoute, k flowspec.Key) int {
-		if j.route.Key > k {
+	after := func(j *guard.CheckedRoute, k flowspec.Key) int {
+		if j.Route.Key > k {
 			return 1
 		}
 		return -1
 	}
-	from, to := 0, len(v.checkedRoutes)
+	from, to := 0, len(v.CheckedRoutes)
 	if p.After != "" {
-		from, _ = slices.BinarySearchFunc(v.checkedRoutes, p.After, after)
+		from, _ = slices.BinarySearchFunc(v.CheckedRoutes, p.After, after)
 	}
 	if p.Until != "" {
-		to, _ = slices.BinarySearchFunc(v.checkedRoutes, p.Until, after)
+		to, _ = slices.BinarySearchFunc(v.CheckedRoutes, p.Until, after)
 	}
-	return v.checkedRoutes[from:max(from, to)]
-}
-
-// routesFor returns the checked routes with key k, including refused ones.
-func (v *reportView) routesFor(k flowspec.Key) []*checkedRoute {
-	from, _ := slices.BinarySearchFunc(v.checkedRoutes, k, func(j *checkedRoute, k flowspec.Key) int { return cmp.Compare(j.route.Key, k) })
-	to := from
-	for to < len(v.checkedRoutes) && v.checkedRoutes[to].route.Key == k {
-		to++
-	}
-	return v.checkedRoutes[from:to]
+	return v.CheckedRoutes[from:max(from, to)]
 }
 
 // switchToWorkersLatestPlan makes the reporter use the plan that was last assigned to the worker.
 // The worker may already have applied a newer plan than the one with which the report began.
 // Reporting the older plan would then require counting every route individually.
 func (r *sessionReporter) switchToWorkersLatestPlan() {
-	if a := r.worker.latestAssignment.Load(); a != nil && r.plan != nil && !r.plan.drained {
-		r.reportView = &reportView{checkedRoutes: a.plan.checkedRoutes, plan: a.plan, wallTime: r.wallTime}
+	if a := r.worker.latestAssignment.Load(); a != nil && r.Plan != nil && !r.Plan.Drained {
+		r.ReportView = &plan.ReportView{CheckedRoutes: a.plan.CheckedRoutes, Plan: a.plan, WallTime: r.WallTime}
 	}
 }
 
@@ -352,11 +337,11 @@ func (r *sessionReporter) fillSessionState() {
 	out, n := r.out, r.worker
 	s, c := n.peer, &n.counters
 	out.State = s.state
-	out.Since = r.wallTime(s.since)
+	out.Since = r.WallTime(s.since)
 	out.Families = slices.Clone(n.peer.families)
 	out.Settled = n.rib.settledRevision
 	out.LastError = s.lastError
-	out.LastErrorAt = r.wallTime(s.lastErrorAt)
+	out.LastErrorAt = r.WallTime(s.lastErrorAt)
 	out.EndedInOrder = s.ceased
 	out.Announced = c.announced
 	out.Withdrawn = c.withdrawn
@@ -369,7 +354,7 @@ func (r *sessionReporter) fillSessionState() {
 }
 
 // isForRouter reports whether j is meant for the reporter's router.
-func (r *sessionReporter) isForRouter(j *checkedRoute) bool {
+func (r *sessionReporter) isForRouter(j *guard.CheckedRoute) bool {
 	return isRecipientWithFamily(&r.out.Router, j)
 }
 
@@ -390,7 +375,7 @@ func (r *sessionReporter) progressOf(k flowspec.Key, e *ribEntry) routeProgress 
 		return e.progress(n.peer)
 	case n.rib.isQueued(k):
 		return routeProgress{state: n.rib.queuedRouteState()}
-	case n.rib.budget.excludedCount() > 0 && n.rib.budget.excludes(n.rib.plannedRoute(k)):
+	case n.rib.budget.ExcludedCount() > 0 && n.rib.budget.Excludes(n.rib.plannedRoute(k)):
 		return routeProgress{state: wanted.RouteOverBudget}
 	default:
 		return routeProgress{}
@@ -399,14 +384,14 @@ func (r *sessionReporter) progressOf(k flowspec.Key, e *ribEntry) routeProgress 
 
 // routeStatus returns the status of route j at this router, given its send progress w. The route
 // must be in the Set and meant for this router.
-func (r *sessionReporter) routeStatus(j *checkedRoute, w routeProgress) wanted.RouteStatus {
-	refused := cmp.Or(refusalForRouter(&r.out.Router, j), r.worker.rib.withheld.reasons[j.route.Key])
-	rs := wanted.RouteStatus{Key: j.route.Key, State: j.reportedState(w, r.out, r.plan.unsendableRouteState(j, refused)), Since: r.wallTime(w.sentAt)}
+func (r *sessionReporter) routeStatus(j *guard.CheckedRoute, w routeProgress) wanted.RouteStatus {
+	refused := cmp.Or(guard.RefusalForRouter(&r.out.Router, j), r.worker.rib.withheld.reasons[j.Route.Key])
+	rs := wanted.RouteStatus{Key: j.Route.Key, State: reportedState(j, w, r.out, r.Plan.UnsendableRouteState(j, refused)), Since: r.WallTime(w.sentAt)}
 	if refused != nil {
-		rs.Refusal, rs.Detail = refused.code, refused.text
+		rs.Refusal, rs.Detail = refused.Code, refused.Text
 	}
 	if rs.State == wanted.RouteOverBudget {
-		rs.Detail = r.limitTexts[j.family()]
+		rs.Detail = r.limitTexts[j.Family()]
 	}
 	return rs
 }
@@ -415,7 +400,7 @@ func (r *sessionReporter) routeStatus(j *checkedRoute, w routeProgress) wanted.R
 // although the Set no longer has it for that router.
 func (r *sessionReporter) forEachObsoleteRoute(p wanted.Part, f func(flowspec.Key, routeProgress)) {
 	r.worker.rib.forEachRouteProgress(func(k flowspec.Key, w routeProgress) {
-		if p.Has(k) && w.isAnnounced() && !slices.ContainsFunc(r.routesFor(k), r.isForRouter) {
+		if p.Has(k) && w.isAnnounced() && !slices.ContainsFunc(r.RoutesFor(k), r.isForRouter) {
 			f(k, w)
 		}
 	})
@@ -425,9 +410,9 @@ func (r *sessionReporter) forEachObsoleteRoute(p wanted.Part, f func(flowspec.Ke
 // It includes routes that are being withdrawn.
 func (r *sessionReporter) appendRouteStatuses(p wanted.Part) {
 	out := r.out
-	for _, j := range r.routesInKeyRange(p) {
+	for _, j := range routesInKeyRange(r.ReportView, p) {
 		if r.isForRouter(j) {
-			out.Routes = append(out.Routes, r.routeStatus(j, r.progressOf(j.route.Key, r.worker.rib.table[j.route.Key])))
+			out.Routes = append(out.Routes, r.routeStatus(j, r.progressOf(j.Route.Key, r.worker.rib.table[j.Route.Key])))
 		}
 	}
 	inOrder := len(out.Routes)
@@ -435,7 +420,7 @@ func (r *sessionReporter) appendRouteStatuses(p wanted.Part) {
 		return
 	}
 	r.forEachObsoleteRoute(p, func(k flowspec.Key, w routeProgress) {
-		out.Routes = append(out.Routes, wanted.RouteStatus{Key: k, State: w.withdrawalState(), Since: r.wallTime(w.sentAt)})
+		out.Routes = append(out.Routes, wanted.RouteStatus{Key: k, State: w.withdrawalState(), Since: r.WallTime(w.sentAt)})
 	})
 	if len(out.Routes) > inOrder {
 		slices.SortFunc(out.Routes, func(a, b wanted.RouteStatus) int { return cmp.Compare(a.Key, b.Key) })
@@ -444,8 +429,8 @@ func (r *sessionReporter) appendRouteStatuses(p wanted.Part) {
 
 // reportedState returns the state to report for route j on session s. The argument w is the route's
 // progress, which is zero if the worker does not track the route. The argument held is the result
-// of routePlan.unsendableRouteState, and is empty if the route may be sent.
-func (j *checkedRoute) reportedState(w routeProgress, s *wanted.SessionStatus, held wanted.RouteState) wanted.RouteState {
+// of Plan.UnsendableRouteState, and is empty if the route may be sent.
+func reportedState(j *guard.CheckedRoute, w routeProgress, s *wanted.SessionStatus, held wanted.RouteState) wanted.RouteState {
 	switch {
 	case held != "" && w.isAnnounced():
 		return w.withdrawalState()
@@ -455,7 +440,7 @@ func (j *checkedRoute) reportedState(w routeProgress, s *wanted.SessionStatus, h
 		return w.state
 	case !s.State.Up():
 		return wanted.RouteNoSession
-	case !slices.Contains(s.Families, j.family()):
+	case !slices.Contains(s.Families, j.Family()):
 		return wanted.RouteNoFamily
 	default:
 		return wanted.RouteQueued

@@ -6,43 +6,34 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/internal/guard"
+	"github.com/tidegate/tidegate/bgp/internal/plan"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// routeClass identifies the routes with the same kind, address family and group. Either all or none
-// of the routes of a class are meant for a given router.
-type routeClass struct {
-	kind   wanted.Kind
-	family flowspec.Family
-	group  string
-}
-
-// classCounts holds the number of routes in each class. It is immutable once built.
-type classCounts map[routeClass]int
-
 // withRoutesCounted returns a copy of c in which, for each route in js, delta is added to the
 // counts of that route's classes. A delta of -1 removes the routes.
-func (c classCounts) withRoutesCounted(js []*checkedRoute, delta int) classCounts {
+func withRoutesCounted(c plan.ClassCounts, js []*guard.CheckedRoute, delta int) plan.ClassCounts {
 	out := maps.Clone(c)
 	if out == nil {
-		out = make(classCounts)
+		out = make(plan.ClassCounts)
 	}
 	for _, j := range js {
-		for _, g := range j.route.Groups {
-			out[routeClass{j.route.Kind, j.family(), g}] += delta
+		for _, g := range j.Route.Groups {
+			out[plan.RouteClass{Kind: j.Route.Kind, Family: j.Family(), Group: g}] += delta
 		}
 	}
 	return out
 }
 
 // countFor returns the number of routes that are meant for r.
-func (c classCounts) countFor(r *wanted.Router) int {
+func countFor(c plan.ClassCounts, r *wanted.Router) int {
 	n := 0
 	if r.IPv4 {
-		n += c[routeClass{r.Carries, flowspec.IPv4, r.Group}]
+		n += c[plan.RouteClass{Kind: r.Carries, Family: flowspec.IPv4, Group: r.Group}]
 	}
 	if r.IPv6 {
-		n += c[routeClass{r.Carries, flowspec.IPv6, r.Group}]
+		n += c[plan.RouteClass{Kind: r.Carries, Family: flowspec.IPv6, Group: r.Group}]
 	}
 	return n
 }
@@ -59,8 +50,8 @@ type cachedCounts struct {
 type countCacheKey struct {
 	// first is the address of the first element of checkedRoutes. It identifies the slice, which is
 	// reallocated on every change.
-	first                         **checkedRoute
-	plan                          *routePlan
+	first                         **guard.CheckedRoute
+	plan                          *plan.Plan
 	state                         wanted.SessionState
 	since                         wanted.Instant
 	announced, withdrawn          uint64
@@ -73,9 +64,9 @@ func (r *sessionReporter) fillRouteCounts() {
 	if !r.countRoutesIncrementally() {
 		r.countAllRoutes()
 	}
-	for _, s := range r.worker.rib.budget.shares {
-		if s.excluded.size > 0 && r.out.OverBudget > 0 {
-			r.out.Limited = cmp.Or(r.out.Limited, r.limitTexts[s.family])
+	for _, s := range r.worker.rib.budget.Shares {
+		if s.Excluded.Size > 0 && r.out.OverBudget > 0 {
+			r.out.Limited = cmp.Or(r.out.Limited, r.limitTexts[s.Family])
 		}
 	}
 }
@@ -84,22 +75,22 @@ func (r *sessionReporter) fillRouteCounts() {
 // It returns false if incremental counting is not possible, for example because the worker is too
 // far behind, or because some routes of a class may be refused for this router while others are
 // not.
-func (r *sessionReporter) unappliedDelta() (planDelta, bool) {
-	n, p := r.worker, r.plan
+func (r *sessionReporter) unappliedDelta() (plan.Delta, bool) {
+	n, p := r.worker, r.Plan
 	to := &r.out.Router
-	if n.assigned == nil || p == nil || p.withdrawAll {
-		return planDelta{}, false
+	if n.assigned == nil || p == nil || p.WithdrawAll {
+		return plan.Delta{}, false
 	}
-	otherRoutes := !isSameSlice(p.checkedRoutes, r.checkedRoutes) || n.assigned.router.Group != to.Group
+	otherRoutes := !isSameSlice(p.CheckedRoutes, r.CheckedRoutes) || n.assigned.router.Group != to.Group
 	// Upstream routes may be refused at a single router, and RTBH routes are refused without a next
 	// hop.
 	lacksIPv4NextHop := to.IPv4 && !to.DiscardIPv4.IsValid()
 	lacksIPv6NextHop := to.IPv6 && !to.DiscardIPv6.IsValid()
 	lacksNextHop := to.Carries == wanted.RTBH && (lacksIPv4NextHop || lacksIPv6NextHop)
 	if otherRoutes || to.Carries == wanted.Upstream || lacksNextHop {
-		return planDelta{}, false
+		return plan.Delta{}, false
 	}
-	return p.deltaSince(n.assigned.plan)
+	return p.DeltaSince(n.assigned.plan)
 }
 
 // countRoutesIncrementally computes the same counts as countAllRoutes, but examines only the routes
@@ -110,20 +101,20 @@ func (r *sessionReporter) countRoutesIncrementally() bool {
 	if !known {
 		return false
 	}
-	n, p := r.worker, r.plan
-	individual := make(map[flowspec.Key]bool, len(r.transitional)+len(p.unusable))
-	for _, j := range slices.Concat(delta.removed, delta.added) {
-		individual[j.route.Key] = true
+	n, p := r.worker, r.Plan
+	individual := make(map[flowspec.Key]bool, len(r.transitional)+len(p.Unusable))
+	for _, j := range slices.Concat(delta.Removed, delta.Added) {
+		individual[j.Route.Key] = true
 	}
 	if n.peer.established { // Without a session, no update is in progress.
 		for k := range r.transitional {
 			individual[k] = true
 		}
 	}
-	for k := range p.unusable {
+	for k := range p.Unusable {
 		individual[k] = true
 	}
-	numbers := wanted.SessionStatus{Wanted: p.classes.countFor(&r.out.Router)}
+	numbers := wanted.SessionStatus{Wanted: countFor(p.Classes, &r.out.Router)}
 	remaining, unchanged := numbers.Wanted, len(n.rib.table)
 	counted := make(map[*ribEntry]bool, len(individual))
 	for k := range individual {
@@ -133,7 +124,7 @@ func (r *sessionReporter) countRoutesIncrementally() bool {
 			unchanged--
 			counted[e] = true
 		}
-		for _, j := range r.routesFor(k) {
+		for _, j := range r.RoutesFor(k) {
 			if r.isForRouter(j) {
 				forRouter = true
 				remaining--
@@ -142,7 +133,7 @@ func (r *sessionReporter) countRoutesIncrementally() bool {
 			}
 		}
 		if !forRouter && w.isAnnounced() {
-			countRoute(&numbers, &wanted.RouteStatus{State: w.withdrawalState(), Since: r.wallTime(w.sentAt)})
+			countRoute(&numbers, &wanted.RouteStatus{State: w.withdrawalState(), Since: r.WallTime(w.sentAt)})
 		}
 	}
 	remaining -= r.countExcludedRoutes(&numbers, individual)
@@ -171,7 +162,7 @@ func (r *sessionReporter) countRoutesIncrementally() bool {
 // the caller has already counted.
 func (r *sessionReporter) countExcludedRoutes(numbers *wanted.SessionStatus, individual map[flowspec.Key]bool) int {
 	n := r.worker
-	withheld, over := n.rib.withheld.plannedCount, n.rib.budget.excludedCount()
+	withheld, over := n.rib.withheld.plannedCount, n.rib.budget.ExcludedCount()
 	if withheld+over == 0 {
 		return 0
 	}
@@ -179,7 +170,7 @@ func (r *sessionReporter) countExcludedRoutes(numbers *wanted.SessionStatus, ind
 		switch j := n.rib.plannedRoute(k); {
 		case j != nil && n.rib.withheld.reasons[k] != nil:
 			withheld--
-		case n.rib.budget.excludes(j):
+		case n.rib.budget.Excludes(j):
 			over--
 		}
 	}
@@ -188,7 +179,7 @@ func (r *sessionReporter) countExcludedRoutes(numbers *wanted.SessionStatus, ind
 	return withheld + over
 }
 
-func isSameSlice(a, b []*checkedRoute) bool {
+func isSameSlice(a, b []*guard.CheckedRoute) bool {
 	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0])
 }
 
@@ -197,11 +188,11 @@ func isSameSlice(a, b []*checkedRoute) bool {
 func (r *sessionReporter) countAllRoutes() {
 	n, out := r.worker, r.out
 	from := countCacheKey{
-		plan: r.plan, state: n.peer.state, since: n.peer.since, announced: n.counters.announced, withdrawn: n.counters.withdrawn,
-		table: len(n.rib.table), pending: len(r.transitional) + n.rib.toAnnounce.size + n.rib.budget.excludedCount(), withheld: len(n.rib.withheld.reasons), all: len(r.checkedRoutes),
+		plan: r.Plan, state: n.peer.state, since: n.peer.since, announced: n.counters.announced, withdrawn: n.counters.withdrawn,
+		table: len(n.rib.table), pending: len(r.transitional) + n.rib.toAnnounce.Size + n.rib.budget.ExcludedCount(), withheld: len(n.rib.withheld.reasons), all: len(r.CheckedRoutes),
 	}
-	if len(r.checkedRoutes) > 0 {
-		from.first = &r.checkedRoutes[0]
+	if len(r.CheckedRoutes) > 0 {
+		from.first = &r.CheckedRoutes[0]
 	}
 	if n.countCache != nil && n.countCache.key == from {
 		copyRouteCounts(out, &n.countCache.counts)
@@ -215,20 +206,20 @@ func (r *sessionReporter) countAllRoutes() {
 			moving = true
 		}
 	}
-	for _, j := range r.checkedRoutes {
+	for _, j := range r.CheckedRoutes {
 		if !r.isForRouter(j) {
 			continue
 		}
 		out.Wanted++
-		e := n.rib.table[j.route.Key]
+		e := n.rib.table[j.Route.Key]
 		if e != nil {
 			inTable++
 		}
-		add(r.routeStatus(j, r.progressOf(j.route.Key, e)))
+		add(r.routeStatus(j, r.progressOf(j.Route.Key, e)))
 	}
 	if inTable < len(n.rib.table) || len(r.transitional) > 0 {
 		r.forEachObsoleteRoute(wanted.AllRoutes(), func(_ flowspec.Key, w routeProgress) {
-			add(wanted.RouteStatus{State: w.withdrawalState(), Since: r.wallTime(w.sentAt)})
+			add(wanted.RouteStatus{State: w.withdrawalState(), Since: r.WallTime(w.sentAt)})
 		})
 	}
 	n.countCache = nil

@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/internal/guard"
 	"github.com/tidegate/tidegate/bgp/internal/session"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
@@ -31,7 +32,7 @@ func newSpeakerWithWorker(t *testing.T, w *wanted.Set, now wanted.Instant) (*Spe
 	n.assigned = &assignment{plan: b.buildPlan(now), router: w.Routers[0]}
 	same := *n.assigned.plan
 	// No delta leads to this plan, so entries that tests add by hand are counted in full.
-	same.number++
+	same.Number++
 	s.latestSet, s.currentPlan = w, &same
 	s.workers[n.name] = &runningWorker{peerWorker: n}
 	return s, n
@@ -39,7 +40,7 @@ func newSpeakerWithWorker(t *testing.T, w *wanted.Set, now wanted.Instant) (*Spe
 
 // hostRoute returns a route that discards traffic to 10.0.0.last.
 func hostRoute(last byte, groups ...string) *wanted.Route {
-	m := matchForDestination(netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, last}), 32))
+	m := guard.MatchForDestination(netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, last}), 32))
 	return &wanted.Route{
 		Kind: wanted.FlowSpec, Key: m.Key(), NotAfter: 1 << 62, Groups: groups,
 		Rule: flowspec.Rule{Match: m, Actions: []flowspec.Action{flowspec.Discard()}},
@@ -62,7 +63,7 @@ func TestStatusReportsStateOfEachRoute(t *testing.T) {
 	}
 	w.Routes[7].NotAfter = 50 * second // 10.0.0.8 has expired
 	w.Routes[0], w.Routes[8] = w.Routes[8], w.Routes[0]
-	six := matchForDestination(netip.MustParsePrefix("2001:db8::1/128"))
+	six := guard.MatchForDestination(netip.MustParsePrefix("2001:db8::1/128"))
 	w.Routes = append(w.Routes, &wanted.Route{
 		Kind: wanted.FlowSpec, Key: six.Key(), NotAfter: 1 << 62, Groups: []string{"edge"},
 		Rule: flowspec.Rule{Match: six, Actions: []flowspec.Action{flowspec.Discard()}},
@@ -70,7 +71,9 @@ func TestStatusReportsStateOfEachRoute(t *testing.T) {
 	w.Official = append(w.Official, netip.MustParsePrefix("2001:db8::/32"))
 	s, n := newSpeakerWithWorker(t, w, 60*second)
 
-	of := func(last byte) *checkedRoute { return checkRoute(n.assigned.plan.guard, hostRoute(last, "edge")) }
+	of := func(last byte) *guard.CheckedRoute {
+		return guard.CheckRoute(n.assigned.plan.Guard, hostRoute(last, "edge"))
+	}
 	sent := func(last byte, d sendState, at wanted.Instant) *ribEntry {
 		e := newRIBEntry(of(last), &n.assigned.router)
 		e.announcement.state.Store(d)
@@ -80,7 +83,7 @@ func TestStatusReportsStateOfEachRoute(t *testing.T) {
 	announced := func(last byte, d sendState, at wanted.Instant) *announcement { return &sent(last, d, at).announcement }
 	load := func(last byte, d sendState, at wanted.Instant) *ribEntry {
 		e := sent(last, d, at)
-		n.rib.table[e.checked.route.Key] = e
+		n.rib.table[e.checked.Route.Key] = e
 		return e
 	}
 	n.peer.state, n.peer.since = wanted.SessionEstablished, 20*second
@@ -94,17 +97,17 @@ func TestStatusReportsStateOfEachRoute(t *testing.T) {
 	load(2, announceQueued, 0)
 	n.rib.toAnnounce = urgencyQueueOf(of(3), of(4))
 	n.rib.outdated = []*ribEntry{load(4, announceSent, 31*second)} // with an earlier action
-	n.rib.budget.familyBudgetFor(flowspec.IPv4).excluded = urgencyQueueOf(of(5))
+	n.rib.budget.FamilyBudgetFor(flowspec.IPv4).Excluded = urgencyQueueOf(of(5))
 	load(6, announceSent, 32*second)
 	// Host 7 is refused, but its withdrawal has not been written yet. Host 8 has expired and is
 	// withdrawn. The worker has not processed host 9.
-	n.rib.withdrawing[of(7).route.Key] = announced(7, withdrawQueued, 33*second)
-	n.rib.withdrawing[of(8).route.Key] = announced(8, withdrawSent, 34*second)
+	n.rib.withdrawing[of(7).Route.Key] = announced(7, withdrawQueued, 33*second)
+	n.rib.withdrawing[of(8).Route.Key] = announced(8, withdrawSent, 34*second)
 	// Hosts 20 to 23 are no longer desired: 20 waits for its replacement, 21 is being withdrawn, 22
 	// is withdrawn, and the worker has not noticed 23 yet.
 	n.rib.obsolete = []*ribEntry{load(20, announceSent, 35*second)}
-	n.rib.withdrawing[of(21).route.Key] = announced(21, withdrawQueued, 36*second)
-	n.rib.withdrawing[of(22).route.Key] = announced(22, withdrawSent, 37*second)
+	n.rib.withdrawing[of(21).Route.Key] = announced(21, withdrawQueued, 36*second)
+	n.rib.withdrawing[of(22).Route.Key] = announced(22, withdrawSent, 37*second)
 	load(23, announceSent, 38*second)
 
 	at := func(elapsed int64) time.Time { return time.Unix(940+elapsed, 0) } // the elapsed clock is at 60 s
@@ -226,11 +229,11 @@ func TestRouteCountsAreCachedOnlyWhenSettled(t *testing.T) {
 	s, n := newSpeakerWithWorker(t, w, 60)
 	n.peer.state, n.peer.established, n.peer.families = wanted.SessionEstablished, true, []flowspec.Family{flowspec.IPv4}
 	load := func(last byte, d sendState) *announcement {
-		j := checkRoute(n.assigned.plan.guard, hostRoute(last, "edge"))
+		j := guard.CheckRoute(n.assigned.plan.Guard, hostRoute(last, "edge"))
 		e := newRIBEntry(j, &n.assigned.router)
 		e.announcement.state.Store(d)
 		e.announcement.sentAt.Store(30)
-		n.rib.table[j.route.Key] = e
+		n.rib.table[j.Route.Key] = e
 		n.counters.announced++
 		return &e.announcement
 	}
@@ -286,11 +289,11 @@ func TestRouteExpiryAffectsOnlyItsOwnGroup(t *testing.T) {
 	// The clock is at 20, so the route of group edge has expired.
 	_, n := newSpeakerWithWorker(t, w, 20)
 	p := n.assigned.plan
-	if len(p.routes) != 1 || p.routes[0].route.Groups[0] != "core" {
-		t.Errorf("plan has %d routes, want only the route of group core", len(p.routes))
+	if len(p.Routes) != 1 || p.Routes[0].Route.Groups[0] != "core" {
+		t.Errorf("plan has %d routes, want only the route of group core", len(p.Routes))
 	}
 	for group, want := range map[string]bool{"edge": true, "core": false, "transit": false, "other": false} {
-		if got := p.mustWithdrawNow(edge.Key, group); got != want {
+		if got := p.MustWithdrawNow(edge.Key, group); got != want {
 			t.Errorf("mustWithdrawNow(key, %q) = %t, want %t", group, got, want)
 		}
 	}

@@ -1,6 +1,7 @@
 package bgp
 
 import (
+	"cmp"
 	"maps"
 	"net/netip"
 	"slices"
@@ -8,6 +9,8 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/internal/guard"
+	"github.com/tidegate/tidegate/bgp/internal/plan"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
@@ -24,7 +27,7 @@ type ribOut struct {
 	// withdrawing holds the withdrawals that the router has not acknowledged yet.
 	withdrawing map[flowspec.Key]*announcement
 	// toAnnounce holds the routes that still have to be announced, most urgent first.
-	toAnnounce urgencyQueue
+	toAnnounce plan.UrgencyQueue
 	// backlog is the number of routes in toAnnounce that may be sent only during a turn for bulk
 	// work; see turnQueue and sendBacklog.
 	backlog int
@@ -44,7 +47,7 @@ type ribOut struct {
 	progress    sendProgress
 	confirm     revisionConfirmation
 	resync      resyncState
-	budget      routeBudget
+	budget      plan.RouteBudget
 	withheld    withheldRoutes
 	pendingDsts pendingDestinations
 	pace        pacer
@@ -64,7 +67,7 @@ type ribOut struct {
 // should stay small.
 type ribEntry struct {
 	announcement announcement
-	checked      *checkedRoute
+	checked      *guard.CheckedRoute
 	// wantedInSweep is the value of ribOut.sweep, the count of full route selections, when the
 	// entry was last selected. The entry is obsolete unless the two are equal. The field is reset
 	// to 0 if the entry is dropped or replaced between two full selections.
@@ -84,10 +87,10 @@ type ribEntry struct {
 
 // newRIBEntry returns a table entry for route j at router r. For a unicast route it sets the
 // router's discard next hop.
-func newRIBEntry(j *checkedRoute, r *wanted.Router) *ribEntry {
+func newRIBEntry(j *guard.CheckedRoute, r *wanted.Router) *ribEntry {
 	e := &ribEntry{announcement: announcement{checked: j}, checked: j}
-	if j.route.Kind != wanted.FlowSpec {
-		e.announcement.via = new(nextHopOf(r, j))
+	if j.Route.Kind != wanted.FlowSpec {
+		e.announcement.via = new(guard.NextHopOf(r, j))
 	}
 	return e
 }
@@ -105,11 +108,11 @@ const (
 )
 
 // announcement tracks the sending of one route to one router. One exists per route and router, so
-// data that routers can share belongs in checkedRoute instead.
+// data that routers can share belongs in CheckedRoute instead.
 type announcement struct {
 	// The field checked holds the route as it was when the announcement was created. If the route
 	// is updated without a new announcement, its encoding stays the same.
-	checked *checkedRoute
+	checked *guard.CheckedRoute
 	via     *netip.Addr // next hop; nil for a FlowSpec rule
 	// sentAt is the wanted.Instant at which the announcement was written, in the latest session
 	// that was sent the initial table. The write may have failed. It is 0 if there was no write.
@@ -209,13 +212,13 @@ func (rib *ribOut) clearSendRecords() {
 // caller must hold mu.
 func (rib *ribOut) entriesByUrgency() []*ribEntry {
 	out := make([]*ribEntry, 0, len(rib.table))
-	for _, j := range rib.assigned.plan.routes { // The plan's routes are already sorted by urgency.
-		if e := rib.table[j.route.Key]; e != nil && e.checked == j {
+	for _, j := range rib.assigned.plan.Routes { // The plan's routes are already sorted by urgency.
+		if e := rib.table[j.Route.Key]; e != nil && e.checked == j {
 			out = append(out, e)
 		}
 	}
 	if len(out) < len(rib.table) {
-		out = slices.SortedFunc(maps.Values(rib.table), func(a, b *ribEntry) int { return compareMostUrgentFirst(a.checked, b.checked) })
+		out = slices.SortedFunc(maps.Values(rib.table), func(a, b *ribEntry) int { return plan.CompareMostUrgentFirst(a.checked, b.checked) })
 	}
 	return slices.DeleteFunc(out, func(e *ribEntry) bool { return !rib.peer.canCarryRoute(e.checked) })
 }
@@ -228,4 +231,184 @@ func (rib *ribOut) reselectAfterSessionEnd(now time.Time) {
 	rib.peer.sendRecordsStale = true
 	rib.refreshSelection(now)
 	rib.moveQueueToBacklog()
+}
+
+// confirmationGracePeriod is how long an established session may take to confirm a revision before
+// it is reported as overdue.
+const confirmationGracePeriod = wanted.Instant(2 * time.Second)
+
+// revisionConfirmation tracks the latest revision for which a router is known to have dropped all
+// withdrawn and replaced routes.
+type revisionConfirmation struct {
+	revision uint64
+	// waitingSince is the time since which the router has been behind the plan without confirming a
+	// newer revision. It is 0 if the router is not behind.
+	waitingSince wanted.Instant
+
+	// writtenRevision is a newer revision that is confirmed once the router acknowledges all data
+	// written up to writtenAt.
+	writtenRevision uint64
+	writtenAt       wanted.Instant
+
+	// staleUntil is the time until which the router may hold the routes of a lost session.
+	staleUntil wanted.Instant
+	// diverged is true if some routes of the lost session are no longer desired.
+	diverged bool
+}
+
+// recordSessionLoss records the end of a session whose routes the router may hold until the given
+// time.
+func (c *revisionConfirmation) recordSessionLoss(until wanted.Instant, diverged bool) {
+	c.writtenRevision = 0
+	c.staleUntil = until
+	c.diverged = diverged
+}
+
+func (c *revisionConfirmation) advanceToRevision(revision uint64) {
+	if revision > c.revision {
+		c.revision, c.waitingSince = revision, 0
+	}
+}
+
+// routeRetentionTime returns how long a router may hold our routes after their session is lost: the
+// hold time plus the graceful restart time.
+func (s *peer) routeRetentionTime() time.Duration { return s.holdTime + s.cfg.RestartTime }
+
+// updateConfirmedRevision advances the confirmed revision once the router can no longer hold any
+// route that the current plan has withdrawn or replaced. The caller must hold mu.
+func (rib *ribOut) updateConfirmedRevision() {
+	c := &rib.confirm
+	s := rib.peer
+	now := rib.elapsed()
+	revision := rib.assigned.plan.Revision
+	replaced := len(rib.obsolete) == 0 && !slices.ContainsFunc(rib.outdated, func(e *ribEntry) bool { return rib.table[e.checked.Route.Key] == e })
+	if !s.established {
+		if now >= c.staleUntil || replaced && !c.diverged {
+			c.advanceToRevision(revision)
+		}
+	} else {
+		if s.acks.isAcked(c.writtenAt) {
+			c.advanceToRevision(c.writtenRevision)
+		}
+		complete := s.outbox.endOfRIBSent.Load() || !s.mayHoldStaleRoutes
+		// The ackTracker must have seen the last write for its lastWriteAt to be valid.
+		allWritten := rib.progress.queued.Load() == 0 && rib.progress.sent.Load() == s.acks.updatesSent
+		readyToConfirm := replaced && complete && allWritten
+		if c.writtenRevision <= c.revision && readyToConfirm {
+			c.writtenRevision, c.writtenAt = revision, s.acks.lastWriteAt
+			if s.acks.isAcked(c.writtenAt) {
+				c.advanceToRevision(revision)
+			}
+		}
+	}
+	if c.revision < revision && c.waitingSince == 0 {
+		c.waitingSince = now
+	}
+}
+
+// unconfirmedStatus reports whether the router may still hold routes that are withdrawn as of the
+// given revision, and for how long. It returns false if the session is healthy and has confirmed
+// the revision, or if it is down and the router's retention time has passed. The caller must hold
+// mu.
+func (rib *ribOut) unconfirmedStatus(revision uint64, now wanted.Instant) (u wanted.Unconfirmed, is bool) {
+	c, s := &rib.confirm, rib.peer
+	u = wanted.Unconfirmed{Router: rib.name, State: s.state, Revision: c.revision, Overdue: c.waitingSince != 0}
+	if !s.established {
+		u.Remaining = time.Duration(c.staleUntil - now)
+		return u, u.Remaining > 0
+	}
+	u.Overdue = u.Overdue && (s.stuck || now-c.waitingSince >= confirmationGracePeriod)
+	// In the worst case, the router stops reading now.
+	u.Remaining = rib.cfg.StuckAfter + rib.cfg.ResetAfter + s.routeRetentionTime()
+	if rib.pace.rate > 0 {
+		u.Remaining += max(rib.pace.timeToSend(rib.toAnnounce.Size), time.Duration(rib.resync.until-now))
+	}
+	return u, s.stuck || c.revision < revision
+}
+
+// resyncSlack is how long End-of-RIB may be deferred beyond the time needed to send the table at
+// the router's rate limit. A bound is needed because the queue never empties if new rules arrive
+// faster than that rate.
+const resyncSlack = 5 * time.Minute
+
+// resyncState describes the period between the start of a session and End-of-RIB. At End-of-RIB, a
+// graceful restart helper drops the retained routes that it has not received again (RFC 4724
+// section 4.2).
+type resyncState struct {
+	// retainedPlan is the plan whose routes the router may still hold although they are not in the
+	// table. It is nil if there is none.
+	retainedPlan *plan.Plan
+	// until is the deadline for deferring End-of-RIB while the table is sent at the router's rate
+	// limit. It is 0 if End-of-RIB does not wait for the table.
+	until wanted.Instant
+}
+
+// beginResync decides whether a new session defers End-of-RIB. It does so if graceful restart was
+// negotiated and pacing has held back part of the table, or if the plan may be incomplete.
+func (rib *ribOut) beginResync(gracefulRestart bool) {
+	rib.mu.Lock()
+	defer rib.mu.Unlock()
+	s := rib.peer
+	now := rib.elapsed()
+	kept := cmp.Or(rib.resync.retainedPlan, rib.assigned.plan)
+	rib.resync = resyncState{}
+	s.mayHoldStaleRoutes = gracefulRestart && now < rib.confirm.staleUntil
+	if gracefulRestart && rib.pace.rate > 0 && rib.toAnnounce.Size > 0 {
+		rib.resync.until = now + wanted.Instant(rib.pace.timeToSend(rib.toAnnounce.Size)+resyncSlack)
+		if s.mayHoldStaleRoutes {
+			rib.resync.retainedPlan = kept
+		}
+	}
+	s.endOfRIBDeferred = rib.resync.until != 0 || now < rib.assigned.plan.IncompleteUntil
+}
+
+// withdrawStaleRoutes schedules the withdrawal of routes that the router may have retained from the
+// previous session and that are no longer planned. Without it, they would remain until the deferred
+// End-of-RIB.
+func (rib *ribOut) withdrawStaleRoutes(now time.Time) {
+	kept := rib.resync.retainedPlan
+	p := rib.assigned.plan
+	r := &rib.assigned.router
+	if !rib.peer.established || kept == nil || kept == p {
+		return
+	}
+	rib.mu.Lock()
+	defer rib.mu.Unlock()
+	candidates := kept.Routes
+	if d, known := p.DeltaSince(kept); known {
+		candidates = d.Removed
+	}
+	for _, j := range candidates {
+		if !isRecipientWithFamily(r, j) || !rib.peer.canCarryRoute(j) {
+			continue
+		}
+		if k := j.Route.Key; rib.table[k] == nil && rib.withdrawing[k] == nil && rib.plannedRoute(k) == nil {
+			e := newRIBEntry(j, r)
+			e.fromEarlierSession = true
+			rib.table[k] = e
+			rib.tableSizes[j.Family()]++
+			rib.addObsolete(e, now)
+		}
+	}
+	rib.sortObsolete()
+	rib.resync.retainedPlan = p
+}
+
+// endResync queues a deferred End-of-RIB once the plan is complete, and either the whole table is
+// queued or the deadline for that has passed.
+func (rib *ribOut) endResync() {
+	s, now := rib.peer, rib.elapsed()
+	if !s.established || !s.endOfRIBDeferred {
+		return
+	}
+	planIncomplete := now < rib.assigned.plan.IncompleteUntil
+	tablePending := rib.toAnnounce.Size > 0 && now < rib.resync.until
+	if planIncomplete || tablePending {
+		return
+	}
+	rib.mu.Lock()
+	defer rib.mu.Unlock()
+	s.endOfRIBDeferred = false
+	rib.resync = resyncState{}
+	s.outbox.addEndOfRIB()
 }

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/internal/guard"
+	"github.com/tidegate/tidegate/bgp/internal/plan"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
@@ -17,26 +19,26 @@ func (rib *ribOut) selectRoutes(now time.Time) {
 	}
 	p, r := rib.assigned.plan, &rib.assigned.router
 	rib.sweep++
-	rib.toAnnounce = urgencyQueue{}
+	rib.toAnnounce = plan.UrgencyQueue{}
 	rib.outdated = nil
 	rib.needsSelection = false
-	rib.budget = newRouteBudget(r.MaxRoutes, rib.limits.byFamily)
+	rib.budget = plan.NewRouteBudget(r.MaxRoutes, rib.limits.byFamily)
 	rib.pendingDsts.clear()
 	rib.rebuildWithheld()
 	seen := 0
-	for _, j := range p.routes {
-		if !rib.isEligible(j) || !rib.budget.admit(j) {
+	for _, j := range p.Routes {
+		if !rib.isEligible(j) || !rib.budget.Admit(j) {
 			continue
 		}
-		e := rib.table[j.route.Key]
+		e := rib.table[j.Route.Key]
 		if e != nil {
 			seen++
 		}
 		if rib.markRouteSelected(j, e) {
-			rib.toAnnounce.pushBack(j)
+			rib.toAnnounce.PushBack(j)
 		}
 	}
-	rib.backlog = min(rib.backlog, rib.toAnnounce.size)
+	rib.backlog = min(rib.backlog, rib.toAnnounce.Size)
 	rib.rebuildObsoleteList(seen, now)
 	rib.rebuildInflightList()
 }
@@ -44,29 +46,29 @@ func (rib *ribOut) selectRoutes(now time.Time) {
 // markRouteSelected records that the router should have route j, and reports whether j must be
 // announced because the table has no identical route. The argument e is the table entry with the
 // same key, or nil.
-func (rib *ribOut) markRouteSelected(j *checkedRoute, e *ribEntry) bool {
+func (rib *ribOut) markRouteSelected(j *guard.CheckedRoute, e *ribEntry) bool {
 	if e != nil {
 		e.wantedInSweep, e.withdrawNow = rib.sweep, false
 		delete(rib.withdrawDeadlines, e)
-		if !e.fromEarlierSession && j.sameAttributes(e.checked) && e.announcement.nextHop() == nextHopOf(&rib.assigned.router, j) {
+		if !e.fromEarlierSession && j.SameAttributes(e.checked) && e.announcement.nextHop() == guard.NextHopOf(&rib.assigned.router, j) {
 			e.checked = j
 			return false
 		}
 		rib.outdated = append(rib.outdated, e)
 	}
-	rib.pendingDsts.add(j.dst)
+	rib.pendingDsts.add(j.Dst)
 	return true
 }
 
 // isEligible reports whether the router should receive j if its budget allows: j is meant for the
 // router, has a usable address family, and is neither withheld nor refused. The caller must hold
 // mu.
-func (rib *ribOut) isEligible(j *checkedRoute) bool {
+func (rib *ribOut) isEligible(j *guard.CheckedRoute) bool {
 	r := &rib.assigned.router
-	if !isRecipient(r, &j.route) || !rib.isFamilyUsable(j) {
+	if !isRecipient(r, &j.Route) || !rib.isFamilyUsable(j) {
 		return false
 	}
-	return rib.withheld.reasons[j.route.Key] == nil && refusalForRouter(r, j) == nil
+	return rib.withheld.reasons[j.Route.Key] == nil && guard.RefusalForRouter(r, j) == nil
 }
 
 // isRecipient reports whether route is meant for r according to its kind and groups.
@@ -76,26 +78,26 @@ func isRecipient(r *wanted.Router, route *wanted.Route) bool {
 
 // isRecipientWithFamily reports whether j is meant for r according to its kind and groups, and r is
 // configured for the address family of j.
-func isRecipientWithFamily(r *wanted.Router, j *checkedRoute) bool {
-	f := j.family()
+func isRecipientWithFamily(r *wanted.Router, j *guard.CheckedRoute) bool {
+	f := j.Family()
 	ipv4Disabled := f == flowspec.IPv4 && !r.IPv4
 	ipv6Disabled := f == flowspec.IPv6 && !r.IPv6
-	return isRecipient(r, &j.route) && !ipv4Disabled && !ipv6Disabled
+	return isRecipient(r, &j.Route) && !ipv4Disabled && !ipv6Disabled
 }
 
 // isFamilyUsable reports whether the address family of j is usable with this router. It uses the
 // negotiated families while the session is established, and the configured families otherwise.
-func (rib *ribOut) isFamilyUsable(j *checkedRoute) bool {
+func (rib *ribOut) isFamilyUsable(j *guard.CheckedRoute) bool {
 	if rib.peer.established {
 		return rib.peer.canCarryRoute(j)
 	}
-	return slices.Contains(rib.assigned.router.Families(), j.family())
+	return slices.Contains(rib.assigned.router.Families(), j.Family())
 }
 
 // plannedRoute returns the route with key k that the assigned plan has for this router, or nil if
 // there is none. The caller must hold mu.
-func (rib *ribOut) plannedRoute(k flowspec.Key) *checkedRoute {
-	for _, j := range rib.assigned.plan.routesFor(k) {
+func (rib *ribOut) plannedRoute(k flowspec.Key) *guard.CheckedRoute {
+	for _, j := range rib.assigned.plan.RoutesFor(k) {
 		if isRecipientWithFamily(&rib.assigned.router, j) {
 			return j
 		}
@@ -115,29 +117,29 @@ func (rib *ribOut) selectIncrementally(last *assignment, now time.Time) bool {
 	if a.router != last.router || !slices.Equal(a.withheld, last.withheld) {
 		return false
 	}
-	d, known := a.plan.deltaSince(last.plan)
+	d, known := a.plan.DeltaSince(last.plan)
 	if !known {
 		return false
 	}
-	admitted := rib.budget.applyDelta(last.plan.routes, d, rib.isEligible)
+	admitted := rib.budget.ApplyDelta(last.plan.Routes, d, rib.isEligible)
 	rib.updateWithheldRoutes(d)
 	var lost []*ribEntry
 	// These slices collect the routes to remove from toAnnounce and those to add to it.
-	var dropped, queued []*checkedRoute
-	for _, j := range admitted.removed {
-		if rib.toAnnounce.contains(j) {
+	var dropped, queued []*guard.CheckedRoute
+	for _, j := range admitted.Removed {
+		if rib.toAnnounce.Contains(j) {
 			dropped = append(dropped, j)
-			rib.pendingDsts.remove(j.dst)
+			rib.pendingDsts.remove(j.Dst)
 		}
-		if e := rib.table[j.route.Key]; e != nil {
+		if e := rib.table[j.Route.Key]; e != nil {
 			e.wantedInSweep = 0
 			rib.removePendingDst(e)
 			lost = append(lost, e)
 		}
 	}
 	rib.outdated = slices.DeleteFunc(rib.outdated, func(e *ribEntry) bool { return !rib.isEntrySelected(e) })
-	for _, j := range admitted.added {
-		e := rib.table[j.route.Key]
+	for _, j := range admitted.Added {
+		e := rib.table[j.Route.Key]
 		if rib.markRouteSelected(j, e) {
 			queued = append(queued, j)
 		}
@@ -153,19 +155,19 @@ func (rib *ribOut) selectIncrementally(last *assignment, now time.Time) bool {
 // updateAnnounceQueue removes the dropped routes from toAnnounce and inserts the queued ones. A
 // route that is merely renewed is in both lists; it keeps its position, and so remains part of the
 // backlog.
-func (rib *ribOut) updateAnnounceQueue(dropped, queued []*checkedRoute) {
+func (rib *ribOut) updateAnnounceQueue(dropped, queued []*guard.CheckedRoute) {
 	gone := len(dropped)
 	for _, j := range queued {
-		if rib.toAnnounce.contains(j) {
+		if rib.toAnnounce.Contains(j) {
 			gone--
 		}
 	}
 	rib.backlog = max(0, rib.backlog-gone)
 	for _, j := range dropped {
-		rib.toAnnounce.remove(j)
+		rib.toAnnounce.Remove(j)
 	}
 	for _, j := range queued {
-		rib.toAnnounce.insert(j)
+		rib.toAnnounce.Insert(j)
 	}
 }
 
@@ -179,7 +181,7 @@ func (rib *ribOut) isEntrySelected(e *ribEntry) bool { return e.wantedInSweep ==
 func (rib *ribOut) updateObsoleteEntries(lost []*ribEntry, now time.Time) {
 	rib.obsolete = slices.DeleteFunc(rib.obsolete, rib.isEntrySelected)
 	for _, e := range rib.obsolete {
-		e.withdrawNow = rib.assigned.plan.mustWithdrawNow(e.checked.route.Key, rib.assigned.router.Group)
+		e.withdrawNow = rib.assigned.plan.MustWithdrawNow(e.checked.Route.Key, rib.assigned.router.Group)
 	}
 	lost = slices.DeleteFunc(lost, rib.isEntrySelected)
 	if len(lost) == 0 {
@@ -223,9 +225,9 @@ func (rib *ribOut) addObsolete(e *ribEntry, now time.Time) {
 		return
 	}
 	p := rib.assigned.plan
-	e.withdrawNow = p.mustWithdrawNow(e.checked.route.Key, rib.assigned.router.Group)
+	e.withdrawNow = p.MustWithdrawNow(e.checked.Route.Key, rib.assigned.router.Group)
 	wait := cmp.Or(rib.cfg.supersededWait, supersededWait)
-	if p.guard.check(e.checked.route.Kind, matchForDestination(e.checked.dst), e.checked.upstreamRequestFor(rib.assigned.router.Name)) != nil {
+	if p.Guard.Check(e.checked.Route.Kind, guard.MatchForDestination(e.checked.Dst), e.checked.UpstreamRequestFor(rib.assigned.router.Name)) != nil {
 		wait = refusedRouteWait
 	}
 	if old, waits := rib.withdrawDeadlines[e]; !waits || now.Add(wait).Before(old) {
@@ -255,14 +257,14 @@ func (rib *ribOut) rebuildInflightList() {
 // addPendingDst adds the destination of e, whose announcement is in the outbox, to pendingDsts.
 func (rib *ribOut) addPendingDst(e *ribEntry) {
 	e.inPendingDsts = true
-	rib.pendingDsts.add(e.checked.dst)
+	rib.pendingDsts.add(e.checked.Dst)
 }
 
 // removePendingDst removes the destination of e from pendingDsts, if it is counted there.
 func (rib *ribOut) removePendingDst(e *ribEntry) {
 	if e.inPendingDsts {
 		e.inPendingDsts = false
-		rib.pendingDsts.remove(e.checked.dst)
+		rib.pendingDsts.remove(e.checked.Dst)
 	}
 }
 
@@ -292,7 +294,7 @@ func (rib *ribOut) refreshSelection(now time.Time) {
 // withheldRoutes holds the routes that one router must not receive: those that this node suspects
 // or has quarantined, and those that the Set withholds from the router.
 type withheldRoutes struct {
-	reasons      map[flowspec.Key]*refusal
+	reasons      map[flowspec.Key]*guard.Refusal
 	plannedCount int // plannedCount is the number of withheld routes that the plan has for the router.
 }
 
@@ -301,9 +303,9 @@ type withheldRoutes struct {
 // The caller must hold mu.
 func (rib *ribOut) rebuildWithheld() {
 	a := rib.assigned
-	why := make(map[flowspec.Key]*refusal, len(a.withheld))
+	why := make(map[flowspec.Key]*guard.Refusal, len(a.withheld))
 	for _, k := range a.withheld {
-		why[k.Key] = newRefusal(k.Code, "%s", k.Why)
+		why[k.Key] = guard.NewRefusal(k.Code, "%s", k.Why)
 		if k.Code == wanted.RefusedQuarantined {
 			why[k.Key] = quarantineRefusal(k.Why)
 		}
@@ -314,7 +316,7 @@ func (rib *ribOut) rebuildWithheld() {
 		// That rule may explain the failed trials, so reset their count.
 		rib.suspects.failures = 0
 	}
-	rib.suspects.forget(slices.DeleteFunc(suspects, func(k flowspec.Key) bool { return why[k] == nil && len(a.plan.routesFor(k)) > 0 }))
+	rib.suspects.forget(slices.DeleteFunc(suspects, func(k flowspec.Key) bool { return why[k] == nil && len(a.plan.RoutesFor(k)) > 0 }))
 	rib.suspects.addSuspectRefusals(why)
 	rib.withheld = withheldRoutes{reasons: why}
 	for k := range why {
@@ -326,28 +328,34 @@ func (rib *ribOut) rebuildWithheld() {
 
 // updateWithheldRoutes is the incremental form of rebuildWithheld, for a plan that differs from the
 // previous one by d. The caller must hold mu.
-func (rib *ribOut) updateWithheldRoutes(d planDelta) {
+func (rib *ribOut) updateWithheldRoutes(d plan.Delta) {
 	w, a := &rib.withheld, rib.assigned
 	if len(w.reasons) == 0 && !rib.suspects.hasSuspects() {
 		return
 	}
-	for _, j := range d.added {
-		if w.reasons[j.route.Key] != nil && isRecipientWithFamily(&a.router, j) {
+	for _, j := range d.Added {
+		if w.reasons[j.Route.Key] != nil && isRecipientWithFamily(&a.router, j) {
 			w.plannedCount++
 		}
 	}
-	for _, j := range d.removed {
-		if w.reasons[j.route.Key] != nil && isRecipientWithFamily(&a.router, j) {
+	for _, j := range d.Removed {
+		if w.reasons[j.Route.Key] != nil && isRecipientWithFamily(&a.router, j) {
 			w.plannedCount--
 		}
 	}
 	var unwanted []flowspec.Key
-	for _, j := range d.removed {
-		k := j.route.Key
-		if len(a.plan.routesFor(k)) == 0 && !slices.ContainsFunc(a.withheld, func(o wanted.Withheld) bool { return o.Key == k }) {
+	for _, j := range d.Removed {
+		k := j.Route.Key
+		if len(a.plan.RoutesFor(k)) == 0 && !slices.ContainsFunc(a.withheld, func(o wanted.Withheld) bool { return o.Key == k }) {
 			delete(w.reasons, k)
 			unwanted = append(unwanted, k)
 		}
 	}
 	rib.suspects.forget(unwanted)
+}
+
+// compareLeastUrgentFirst defines the order in which routes are withdrawn, which is the reverse of
+// CompareMostUrgentFirst.
+func compareLeastUrgentFirst(a, b *ribEntry) int {
+	return plan.CompareMostUrgentFirst(b.checked, a.checked)
 }

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidegate/tidegate/bgp/internal/guard"
+	"github.com/tidegate/tidegate/bgp/internal/plan"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
@@ -39,11 +41,11 @@ func (rib *ribOut) pruneCompletedUpdates(now time.Time) {
 	}
 	// Check only the heads of the lists, because this runs at every step and a slow router may have
 	// its whole table in them.
-	for ; len(rib.inflight) > 0 && rib.inflight[0].announcement.state.Load() != announceQueued; rib.inflight = dropFirst(rib.inflight) {
+	for ; len(rib.inflight) > 0 && rib.inflight[0].announcement.state.Load() != announceQueued; rib.inflight = plan.DropFirst(rib.inflight) {
 		rib.removePendingDst(rib.inflight[0])
 	}
 	for len(rib.unacked) > 0 && !rib.unacked[0].isUnacked(rib.peer) {
-		rib.unacked = dropFirst(rib.unacked)
+		rib.unacked = plan.DropFirst(rib.unacked)
 	}
 	for key, a := range rib.withdrawing {
 		switch a.state.Load() {
@@ -58,16 +60,6 @@ func (rib *ribOut) pruneCompletedUpdates(now time.Time) {
 	}
 }
 
-// dropFirst returns list without its first element, which it sets to nil. It returns nil instead of
-// an empty slice, so that the backing array can be freed.
-func dropFirst[T any](list []*T) []*T {
-	list[0] = nil
-	if len(list) == 1 {
-		return nil
-	}
-	return list[1:]
-}
-
 // announceBatch queues the next batch of announcements, as many as pacing, the router's limits and
 // outboxWindow allow. It reports whether another batch can follow immediately.
 func (rib *ribOut) announceBatch(now time.Time) bool {
@@ -75,7 +67,7 @@ func (rib *ribOut) announceBatch(now time.Time) bool {
 	batch := rib.nextBatch(now)
 	rib.mu.Unlock()
 	rib.addToOutbox(batch, announceQueued)
-	return len(batch) > 0 && rib.toAnnounce.size > rib.backlog
+	return len(batch) > 0 && rib.toAnnounce.Size > rib.backlog
 }
 
 // addToOutbox adds one update with state d to the outbox for each announcement in batch. It does
@@ -97,7 +89,7 @@ func (rib *ribOut) serveRouteRefresh() {
 	s := rib.peer
 	if len(s.refreshQueue) == 0 && len(s.refreshFamilies) > 0 {
 		for _, e := range rib.table {
-			if slices.Contains(s.refreshFamilies, e.checked.family()) {
+			if slices.Contains(s.refreshFamilies, e.checked.Family()) {
 				s.refreshQueue = append(s.refreshQueue, &e.announcement)
 			}
 		}
@@ -119,23 +111,23 @@ func (rib *ribOut) serveRouteRefresh() {
 func (rib *ribOut) nextBatch(now time.Time) []*announcement {
 	batch := rib.replaceExpiredRoutes()
 	rib.backlog = max(0, rib.backlog-len(batch))
-	limit := min(batchSize, len(batch)+rib.toAnnounce.size-rib.backlog)
+	limit := min(batchSize, len(batch)+rib.toAnnounce.Size-rib.backlog)
 	if rib.peer.established {
 		limit = min(limit, outboxWindow-rib.peer.outbox.length())
 	}
 	limit = rib.pace.sendableCount(limit, now)
 	has := rib.routesPerFamily()
 	for len(batch) < limit {
-		j := rib.toAnnounce.first()
-		old := rib.table[j.route.Key]
+		j := rib.toAnnounce.First()
+		old := rib.table[j.Route.Key]
 		if old == nil {
-			f := j.family()
-			if len(rib.table) >= rib.assigned.router.MaxRoutes || rib.limits.byFamily[f].isReached(has[f]) {
+			f := j.Family()
+			if len(rib.table) >= rib.assigned.router.MaxRoutes || isReached(rib.limits.byFamily[f], has[f]) {
 				break
 			}
 			has[f]++
 		}
-		batch = append(batch, rib.addToTable(old, rib.toAnnounce.pop()))
+		batch = append(batch, rib.addToTable(old, rib.toAnnounce.Pop()))
 	}
 	rib.pace.consumeTokens(len(batch))
 	return batch
@@ -143,7 +135,7 @@ func (rib *ribOut) nextBatch(now time.Time) []*announcement {
 
 // addToTable creates a table entry for route j, replacing the entry old if that is not nil. The
 // caller must pass the returned announcement to the outbox.
-func (rib *ribOut) addToTable(old *ribEntry, j *checkedRoute) *announcement {
+func (rib *ribOut) addToTable(old *ribEntry, j *guard.CheckedRoute) *announcement {
 	e := newRIBEntry(j, &rib.assigned.router)
 	e.wantedInSweep = rib.sweep
 	rib.replaceEntry(old, e)
@@ -159,23 +151,23 @@ func (rib *ribOut) replaceExpiredRoutes() []*announcement {
 		return nil
 	}
 	at := rib.elapsed()
-	var due []*checkedRoute
+	var due []*guard.CheckedRoute
 	rib.outdated = slices.DeleteFunc(rib.outdated, func(e *ribEntry) bool {
-		key := e.checked.route.Key
+		key := e.checked.Route.Key
 		if rib.table[key] != e {
 			return true // The entry has already been replaced.
 		}
-		if e.checked.route.NotAfter > at {
+		if e.checked.Route.NotAfter > at {
 			return false
 		}
 		due = append(due, rib.plannedRoute(key))
 		return true
 	})
-	slices.SortFunc(due, compareMostUrgentFirst)
+	slices.SortFunc(due, plan.CompareMostUrgentFirst)
 	var batch []*announcement
 	for _, j := range due {
-		rib.toAnnounce.remove(j)
-		batch = append(batch, rib.addToTable(rib.table[j.route.Key], j))
+		rib.toAnnounce.Remove(j)
+		batch = append(batch, rib.addToTable(rib.table[j.Route.Key], j))
 	}
 	return batch
 }
@@ -183,14 +175,14 @@ func (rib *ribOut) replaceExpiredRoutes() []*announcement {
 // replaceEntry stores e in the table, replacing the entry old if that is not nil. If the session is
 // established, it marks the announcement of e as queued.
 func (rib *ribOut) replaceEntry(old, e *ribEntry) {
-	key := e.checked.route.Key
+	key := e.checked.Route.Key
 	if old != nil {
 		rib.progress.markUnqueued(&old.announcement, superseded)
 		rib.recordRemoval(old)
 		rib.removePendingDst(old)
 		old.wantedInSweep = 0
 	} else {
-		rib.tableSizes[e.checked.family()]++
+		rib.tableSizes[e.checked.Family()]++
 	}
 	if a := rib.withdrawing[key]; a != nil {
 		rib.progress.markUnqueued(a, superseded)
@@ -208,7 +200,7 @@ func (rib *ribOut) replaceEntry(old, e *ribEntry) {
 		rib.inflight, rib.unacked = append(rib.inflight, e), append(rib.unacked, e)
 		rib.counters.announced++
 	} else {
-		rib.pendingDsts.remove(e.checked.dst)
+		rib.pendingDsts.remove(e.checked.Dst)
 	}
 }
 
@@ -257,8 +249,8 @@ func (rib *ribOut) canWithdraw(e *ribEntry, now time.Time) bool {
 	if !rib.peer.established || e.withdrawNow {
 		return true
 	}
-	overdue := !now.Before(rib.withdrawDeadlines[e]) || e.checked.route.NotAfter <= rib.elapsed()
-	return overdue || !rib.pendingDsts.overlaps(e.checked.dst)
+	overdue := !now.Before(rib.withdrawDeadlines[e]) || e.checked.Route.NotAfter <= rib.elapsed()
+	return overdue || !rib.pendingDsts.overlaps(e.checked.Dst)
 }
 
 // forcedWithdrawalCount returns how many obsolete routes must be withdrawn before their
@@ -267,33 +259,33 @@ func (rib *ribOut) canWithdraw(e *ribEntry, now time.Time) bool {
 // the number of regular withdrawals in the current batch.
 func (rib *ribOut) forcedWithdrawalCount(withdrawn int) int {
 	updatesInProgress := withdrawn > 0 || len(rib.inflight) > 0
-	nothingToExchange := rib.toAnnounce.size == 0 || len(rib.obsolete) == 0
+	nothingToExchange := rib.toAnnounce.Size == 0 || len(rib.obsolete) == 0
 	if !rib.peer.established || updatesInProgress || nothingToExchange {
 		return 0
 	}
 	// A route that replaces an entry with the same key needs no room.
-	if rib.table[rib.toAnnounce.first().route.Key] != nil {
+	if rib.table[rib.toAnnounce.First().Route.Key] != nil {
 		return 0
 	}
 	most := rib.assigned.router.MaxRoutes
 	if len(rib.table) < most {
-		f := rib.toAnnounce.first().family()
+		f := rib.toAnnounce.First().Family()
 		l := rib.limits.byFamily[f]
-		if len(rib.withdrawing) > 0 || !l.isReached(rib.routesPerFamily()[f]) {
+		if len(rib.withdrawing) > 0 || !isReached(l, rib.routesPerFamily()[f]) {
 			return 0
 		}
-		most = l.allowed
+		most = l.Allowed
 	}
-	return min(rib.toAnnounce.size, len(rib.obsolete), max(1, most/forcedWithdrawalDivisor))
+	return min(rib.toAnnounce.Size, len(rib.obsolete), max(1, most/forcedWithdrawalDivisor))
 }
 
 // removeEntry deletes e from the table, and marks its withdrawal as queued if the session carries
 // the route. The caller must hold mu, and must pass the returned announcement to the outbox.
 func (rib *ribOut) removeEntry(e *ribEntry) *announcement {
-	key := e.checked.route.Key
+	key := e.checked.Route.Key
 	delete(rib.table, key)
 	delete(rib.withdrawDeadlines, e)
-	rib.tableSizes[e.checked.family()]--
+	rib.tableSizes[e.checked.Family()]--
 	rib.recordRemoval(e)
 	if rib.peer.canCarryRoute(e.checked) {
 		if rib.progress.queued.Load() <= 0 {
@@ -324,11 +316,11 @@ func (rib *ribOut) updateSettledRevision() {
 	rib.mu.Lock()
 	defer rib.mu.Unlock()
 	rib.updateConfirmedRevision()
-	loaded := rib.toAnnounce.size == 0 || !rib.peer.established
+	loaded := rib.toAnnounce.Size == 0 || !rib.peer.established
 	written := len(rib.inflight) == 0 || !rib.peer.established
 	withdrawn := len(rib.obsolete) == 0 && len(rib.withdrawing) == 0
 	settled := loaded && written && withdrawn
 	if rib.peer.awaitingTurn == nil && settled {
-		rib.settledRevision = rib.assigned.plan.revision
+		rib.settledRevision = rib.assigned.plan.Revision
 	}
 }

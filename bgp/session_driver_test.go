@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/internal/guard"
+	"github.com/tidegate/tidegate/bgp/internal/plan"
 	"github.com/tidegate/tidegate/bgp/internal/session"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
@@ -22,7 +24,7 @@ var (
 type sessionDriver struct {
 	*workerFixture
 	t         *testing.T
-	last      *setDiff
+	last      *plan.SetDiff
 	revision  uint64
 	maxRoutes int
 	pace      int    // rules per second
@@ -41,7 +43,7 @@ func (s *sessionDriver) advance(d time.Duration) { s.at += wanted.Instant(d) }
 func (s *sessionDriver) now() time.Time { return time.Unix(0, int64(s.at)) }
 
 func hostMatch(host byte) flowspec.Match {
-	return matchForDestination(netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, host}), 32))
+	return guard.MatchForDestination(netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, host}), 32))
 }
 
 // assignRules assigns the worker a plan with one rule for each host. The worker does not apply it
@@ -57,7 +59,7 @@ func (s *sessionDriver) assignRules(hosts ...byte) {
 			Rule: flowspec.Rule{Match: m, Actions: []flowspec.Action{flowspec.Discard()}},
 		})
 	}
-	d, err := validateAndDiffSet(s.last, set)
+	d, err := plan.ValidateAndDiffSet(s.last, set)
 	if err != nil {
 		s.t.Fatal(err)
 	}

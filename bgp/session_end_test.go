@@ -71,7 +71,7 @@ func TestSessionThatSentNothingBlamesNoRuleOrLimit(t *testing.T) {
 	s.write()
 	s.end(connectionLost)
 	if s.endBeforeTurn(maxPrefixExceeded); len(s.n.limits.byFamily) > 0 {
-		t.Errorf("learned a limit of %d routes, want no limit", s.n.limits.byFamily[flowspec.IPv4].allowed)
+		t.Errorf("learned a limit of %d routes, want no limit", s.n.limits.byFamily[flowspec.IPv4].Allowed)
 	}
 	if s.endBeforeTurn(updateRejected); s.n.suspects.hasSuspects() {
 		t.Errorf("suspects = %s, want none", s.n.suspects.queue)
@@ -152,8 +152,8 @@ func TestReleaseRulesClearsLimitOfJustEndedSession(t *testing.T) {
 	s.n.handleSessionEnded(maxPrefixExceeded, s.now())
 	s.n.releaseRequested.Store(true)
 	s.n.step(t.Context(), s.now())
-	if len(s.n.limits.byFamily) > 0 || s.n.rib.budget.excludedCount() > 0 {
-		t.Errorf("after the release: %d learned limits and %d excluded routes, want 0 and 0", len(s.n.limits.byFamily), s.n.rib.budget.excludedCount())
+	if len(s.n.limits.byFamily) > 0 || s.n.rib.budget.ExcludedCount() > 0 {
+		t.Errorf("after the release: %d learned limits and %d excluded routes, want 0 and 0", len(s.n.limits.byFamily), s.n.rib.budget.ExcludedCount())
 	}
 }
 

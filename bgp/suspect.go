@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/internal/guard"
+	"github.com/tidegate/tidegate/bgp/internal/plan"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
@@ -72,7 +74,7 @@ type suspectRules struct {
 	closes   silentCloses
 	// The map proven holds the rules that the router is known to accept and that have left the
 	// table. For rules in the table, see routerAcceptsEntry.
-	proven map[flowspec.Key]*checkedRoute
+	proven map[flowspec.Key]*guard.CheckedRoute
 	// acceptedUntil is the time up to which written rules count as accepted by the router. It is
 	// set when a session ends without a rejection, to the end of that session minus
 	// Config.provenAfter. Later sessions write their rules after that time, so it does not apply to
@@ -85,11 +87,11 @@ func (s *suspectRules) hasSuspects() bool { return len(s.trial)+len(s.queue)+len
 
 // addSuspectRefusals adds a refusal to out for each rule that is quarantined or waiting for its
 // trial.
-func (s *suspectRules) addSuspectRefusals(out map[flowspec.Key]*refusal) {
+func (s *suspectRules) addSuspectRefusals(out map[flowspec.Key]*guard.Refusal) {
 	for k, why := range s.quarantined {
 		out[k] = quarantineRefusal(why)
 	}
-	waits := newRefusal(wanted.RefusedSuspected, "held back: the router ended the session after receiving this "+
+	waits := guard.NewRefusal(wanted.RefusedSuspected, "held back: the router ended the session after receiving this "+
 		"rule and possibly others (%s); they are being retried in smaller groups to find the cause", s.lastReason.text)
 	for _, part := range s.queue {
 		for _, k := range part {
@@ -98,8 +100,8 @@ func (s *suspectRules) addSuspectRefusals(out map[flowspec.Key]*refusal) {
 	}
 }
 
-func quarantineRefusal(why string) *refusal {
-	return newRefusal(wanted.RefusedQuarantined, "quarantined at this router: it ended the session after receiving this rule (%s)", why)
+func quarantineRefusal(why string) *guard.Refusal {
+	return guard.NewRefusal(wanted.RefusedQuarantined, "quarantined at this router: it ended the session after receiving this rule (%s)", why)
 }
 
 // forget removes the given keys from the trial, the queue and the quarantine.
@@ -211,7 +213,7 @@ func (s *suspectRules) startNextTrial() bool {
 // router is not known to accept. As a side effect, it marks the rules that were sent at least
 // provenAfter earlier as accepted (proven). The caller must hold mu.
 func (s *suspectRules) possiblyRejectedKeys(rib *ribOut, now wanted.Instant) []flowspec.Key {
-	var out []*checkedRoute
+	var out []*guard.CheckedRoute
 	for _, e := range rib.table {
 		at := rib.peer.sentAt(&e.announcement)
 		if at == 0 || e.proven { // The router has not received the rule, or has accepted it before.
@@ -223,10 +225,10 @@ func (s *suspectRules) possiblyRejectedKeys(rib *ribOut, now wanted.Instant) []f
 		}
 		out = append(out, e.checked)
 	}
-	slices.SortFunc(out, compareMostUrgentFirst)
+	slices.SortFunc(out, plan.CompareMostUrgentFirst)
 	keys := make([]flowspec.Key, len(out))
 	for i, j := range out {
-		keys[i] = j.route.Key
+		keys[i] = j.Route.Key
 	}
 	return keys
 }
@@ -240,9 +242,9 @@ func (s *suspectRules) routerAcceptsEntry(e *ribEntry) bool {
 
 // routerAcceptedBefore reports whether the router has accepted a rule with the key and communities of j
 // that has since left the table.
-func (s *suspectRules) routerAcceptedBefore(j *checkedRoute) bool {
-	p := s.proven[j.route.Key]
-	return p != nil && p.sameCommunities(j)
+func (s *suspectRules) routerAcceptedBefore(j *guard.CheckedRoute) bool {
+	p := s.proven[j.Route.Key]
+	return p != nil && p.SameCommunities(j)
 }
 
 // forgetAcceptedRules forgets which rules the router is known to accept, so that every rule can become a
@@ -265,15 +267,15 @@ func (s *suspectRules) rememberAcceptedRule(rib *ribOut, e *ribEntry) {
 		return
 	}
 	if s.proven == nil {
-		s.proven = make(map[flowspec.Key]*checkedRoute)
+		s.proven = make(map[flowspec.Key]*guard.CheckedRoute)
 	}
-	if p := s.proven; len(p) > proofPruneThreshold && len(p) > 2*len(rib.assigned.plan.checkedRoutes) {
+	if p := s.proven; len(p) > proofPruneThreshold && len(p) > 2*len(rib.assigned.plan.CheckedRoutes) {
 		// Prune by the Set and not by the table, because the table of a paced router is emptied
 		// when its session starts.
-		set := reportView{checkedRoutes: rib.assigned.plan.checkedRoutes}
-		maps.DeleteFunc(p, func(k flowspec.Key, _ *checkedRoute) bool { return len(set.routesFor(k)) == 0 })
+		set := plan.ReportView{CheckedRoutes: rib.assigned.plan.CheckedRoutes}
+		maps.DeleteFunc(p, func(k flowspec.Key, _ *guard.CheckedRoute) bool { return len(set.RoutesFor(k)) == 0 })
 	}
-	s.proven[e.checked.route.Key] = e.checked
+	s.proven[e.checked.Route.Key] = e.checked
 }
 
 // analyzeSessionEnd determines which rules may have made the router end its session, withholds or
@@ -304,7 +306,7 @@ func (s *suspectRules) analyzeSessionEnd(rib *ribOut, end *sessionEnd, now time.
 		s.forgetAcceptedRules(rib) // The router rejected a rule that was considered proven.
 	}
 	if slices.ContainsFunc(keys, func(k flowspec.Key) bool {
-		return rib.withheld.reasons[k] != nil && rib.withheld.reasons[k].code == wanted.RefusedQuarantined
+		return rib.withheld.reasons[k] != nil && rib.withheld.reasons[k].Code == wanted.RefusedQuarantined
 	}) {
 		s.failures = 0 // Another node has quarantined one of these rules in the meantime.
 	}
@@ -340,7 +342,7 @@ func (n *peerWorker) advanceSuspectTrial(now time.Time) {
 		return // Let the rules that are not suspect go first.
 	}
 	if s.trial == nil && s.isBisectingAfterSilentClose() && now.Sub(n.peer.upSince) < s.closes.uptimeRequiredBeforeRetry(n.cfg.provenAfter) {
-		return // The session must first stay up for the control period; see suspect_close.go.
+		return // The session must first stay up for the control period.
 	}
 	if s.trial == nil && n.cfg.TrialAfter != nil && now.Sub(s.since) < n.cfg.TrialAfter() {
 		return // Give the nodes with a shorter delay time to run their trials.
@@ -430,7 +432,7 @@ func (s *Speaker) ReleaseRules(router string) int {
 			n += len(part)
 		}
 		if len(m.limits.byFamily) > 0 {
-			n += m.rib.budget.excludedCount()
+			n += m.rib.budget.ExcludedCount()
 		}
 		m.mu.Unlock()
 		if found && n > 0 {
@@ -440,4 +442,104 @@ func (s *Speaker) ReleaseRules(router string) int {
 		}
 	}
 	return rules
+}
+
+// Some routers react to a rule that they cannot parse by closing the connection without a
+// NOTIFICATION. A restart, a firewall or a second session from our address has the same effect.
+// Such a close therefore makes the newest rules suspects only if it repeats, and each trial is
+// preceded by a control period, in which the session must stay up without the suspects.
+
+const (
+	// closesToSuspect is the number of consecutive sessions that the router must close before rules
+	// are withheld. With fewer closes, a router with graceful restart keeps all its rules.
+	closesToSuspect = 4
+	// closesToQuarantine is how often the router must close the connection without a NOTIFICATION,
+	// while one rule is the only suspect on trial, before that rule is quarantined. A single close
+	// may be a coincidence.
+	closesToQuarantine = 2
+	// maxFailedControls is the number of consecutive sessions that must break while all suspect
+	// rules are withheld. The suspects are then evidently not the cause, and are announced again.
+	maxFailedControls = 2
+	// closesAfterRelease is the number of connection closes that are ignored after the suspect
+	// rules were announced again as not being the cause. A flapping session thus has all its rules
+	// most of the time.
+	closesAfterRelease = 20
+	// closeMemory is how long a session must last for earlier closes to be forgotten. It is long
+	// because a paced router needs minutes to receive a full table.
+	closeMemory = 10 * time.Minute
+	// longestFlap is the longest session that uptimeRequiredBeforeRetry treats as flapping. The bound prevents
+	// one long session from delaying every trial of suspect rules by minutes.
+	longestFlap = 30 * time.Second
+)
+
+// closedSilentlyText is the reason that is logged and reported when there is no NOTIFICATION text.
+const closedSilentlyText = "closed the connection without a NOTIFICATION"
+
+// silentCloses tracks the consecutive sessions that a router closed without a NOTIFICATION.
+type silentCloses struct {
+	count int // negative while closes are ignored
+	// failedControls counts the most recent consecutive sessions that broke during the control
+	// period, while all suspects were withheld.
+	failedControls int
+	// recent holds the durations of the last sessions before the search for a rejected rule began.
+	// It omits the first closed session, which may have started long before the rule was sent.
+	recent [closesToSuspect - 1]time.Duration
+}
+
+// uptimeRequiredBeforeRetry returns how long the session must stay up without the suspect rules before some of
+// them are resent on trial. It is the largest of:
+//   - provenAfter;
+//   - twice the shortest recent session, to outlast a cause that closes sessions at a fixed
+//     interval;
+//   - twice the longest recent session that lasted at most longestFlap.
+func (c *silentCloses) uptimeRequiredBeforeRetry(provenAfter time.Duration) time.Duration {
+	life := slices.Min(c.recent[:])
+	for _, lasted := range c.recent {
+		if lasted <= longestFlap {
+			life = max(life, lasted)
+		}
+	}
+	return max(provenAfter, 2*life)
+}
+
+// isBisectingAfterSilentClose reports whether a search for a rejected rule is in progress, and the
+// last rejection was a close without a NOTIFICATION.
+func (s *suspectRules) isBisectingAfterSilentClose() bool {
+	return s.lastReason.silent && len(s.trial)+len(s.queue) > 0
+}
+
+// recordSessionEnd records the end of a session and its duration. The argument closed is true if
+// the router closed the connection without a NOTIFICATION. The result reports whether a rule may
+// have caused that close.
+func (s *suspectRules) recordSessionEnd(closed bool, lasted, provenAfter time.Duration) bool {
+	if !closed || lasted > closeMemory {
+		s.closes = silentCloses{}
+	}
+	if !closed {
+		return false
+	}
+	s.closes.count++
+	if !s.isBisectingAfterSilentClose() {
+		// A session with a trial includes the control period, so recording its duration would
+		// double the next control period.
+		copy(s.closes.recent[1:], s.closes.recent[:])
+		s.closes.recent[0] = lasted
+	}
+	if s.isBisectingAfterSilentClose() && s.trial == nil && lasted < s.closes.uptimeRequiredBeforeRetry(provenAfter) {
+		s.closes.failedControls++
+	} else {
+		s.closes.failedControls = 0
+	}
+	return s.closes.count >= closesToSuspect || s.isBisectingAfterSilentClose()
+}
+
+// releaseUnrelatedSuspects releases the suspects if the session keeps breaking without them, and
+// reports whether it did so.
+func (s *suspectRules) releaseUnrelatedSuspects() bool {
+	if s.closes.failedControls < maxFailedControls {
+		return false
+	}
+	s.queue = nil
+	s.closes = silentCloses{count: -closesAfterRelease}
+	return true
 }

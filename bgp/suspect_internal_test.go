@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/internal/guard"
+	"github.com/tidegate/tidegate/bgp/internal/plan"
 	"github.com/tidegate/tidegate/bgp/internal/session"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
@@ -32,10 +34,10 @@ func TestOnlySuspectRuleIsRetriedBeforeQuarantine(t *testing.T) {
 // earlier stays exempt from suspicion only while it has the same actions.
 func TestAcceptedRuleCanBeSuspectedAfterActionChange(t *testing.T) {
 	n := newIdleWorker(&routerEnv{})
-	had := &checkedRoute{route: wanted.Route{Key: "a"}, actions: session.Actions{Extended: "discard"}}
+	had := &guard.CheckedRoute{Route: wanted.Route{Key: "a"}, Actions: session.Actions{Extended: "discard"}}
 	n.suspects.rememberAcceptedRule(n.rib, &ribEntry{checked: had, proven: true})
 	for actions, want := range map[string]bool{"discard": true, "rate": false} {
-		if got := n.suspects.routerAcceptedBefore(&checkedRoute{route: had.route, actions: session.Actions{Extended: actions}}); got != want {
+		if got := n.suspects.routerAcceptedBefore(&guard.CheckedRoute{Route: had.Route, Actions: session.Actions{Extended: actions}}); got != want {
 			t.Errorf("routerAcceptedBefore(rule with action %s) = %t, want %t", actions, got, want)
 		}
 	}
@@ -48,7 +50,7 @@ func TestAcceptedRuleIsNotSuspectedWhenResent(t *testing.T) {
 	n := newIdleWorker(&routerEnv{cfg: Config{provenAfter: 5 * time.Second}, elapsed: func() wanted.Instant { return now }})
 	// The clock is at 60 s, so the router has held the old rule for 10 s and the new one for 1 s.
 	for key, at := range map[flowspec.Key]time.Duration{"old": 50 * time.Second, "new": 59 * time.Second} {
-		e := &ribEntry{checked: &checkedRoute{route: wanted.Route{Key: key}}}
+		e := &ribEntry{checked: &guard.CheckedRoute{Route: wanted.Route{Key: key}}}
 		e.announcement.sentAt.Store(int64(at))
 		n.rib.table[key] = e
 	}
@@ -66,7 +68,7 @@ func TestAcceptedRuleIsNotSuspectedWhenResent(t *testing.T) {
 // TestAcceptedRuleIsNotSuspectedAfterReannouncement checks that a rule that the router has accepted
 // stays exempt from suspicion when it leaves the table and returns, until forgetAcceptedRules is called.
 func TestAcceptedRuleIsNotSuspectedAfterReannouncement(t *testing.T) {
-	now, j := wanted.Instant(time.Minute), &checkedRoute{route: wanted.Route{Kind: wanted.FlowSpec, Key: "rule"}}
+	now, j := wanted.Instant(time.Minute), &guard.CheckedRoute{Route: wanted.Route{Kind: wanted.FlowSpec, Key: "rule"}}
 	n := newIdleWorker(&routerEnv{cfg: Config{provenAfter: 5 * time.Second}, assigned: &assignment{}})
 	suspected := func(sent wanted.Instant) bool {
 		n.rib.table["rule"].announcement.sentAt.Store(int64(sent))
@@ -94,19 +96,19 @@ func TestAcceptedRuleIsNotSuspectedAfterReannouncement(t *testing.T) {
 // The records of other rules must not accumulate.
 func TestAcceptanceRecordsArePrunedOnlyForRemovedRules(t *testing.T) {
 	const wants = 4 * proofPruneThreshold
-	p := &routePlan{}
+	p := &plan.Plan{}
 	n := newIdleWorker(&routerEnv{assigned: &assignment{plan: p}})
 	// Each rule is accepted and then leaves the table. Only the first tenth remain in the Set.
 	for i := range 10 * wants {
-		j := &checkedRoute{route: wanted.Route{Kind: wanted.FlowSpec, Key: flowspec.Key(fmt.Sprintf("%04d", i))}}
+		j := &guard.CheckedRoute{Route: wanted.Route{Kind: wanted.FlowSpec, Key: flowspec.Key(fmt.Sprintf("%04d", i))}}
 		if i < wants {
-			p.checkedRoutes = append(p.checkedRoutes, j)
+			p.CheckedRoutes = append(p.CheckedRoutes, j)
 		}
 		n.rib.addToTable(nil, j)
-		n.rib.table[j.route.Key].proven = true
-		n.rib.removeEntry(n.rib.table[j.route.Key])
+		n.rib.table[j.Route.Key].proven = true
+		n.rib.removeEntry(n.rib.table[j.Route.Key])
 	}
-	if lost := slices.DeleteFunc(slices.Clone(p.checkedRoutes), n.suspects.routerAcceptedBefore); len(lost) > 0 || len(n.suspects.proven) > 2*wants+1 {
+	if lost := slices.DeleteFunc(slices.Clone(p.CheckedRoutes), n.suspects.routerAcceptedBefore); len(lost) > 0 || len(n.suspects.proven) > 2*wants+1 {
 		t.Errorf("%d desired rules lost their proofs and %d proofs are kept, want 0 and at most %d", len(lost), len(n.suspects.proven), 2*wants+1)
 	}
 }

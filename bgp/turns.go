@@ -8,6 +8,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/tidegate/tidegate/bgp/internal/plan"
 )
 
 // turnQueue limits how many workers do bulk work at the same time, such as processing a whole table
@@ -101,7 +103,7 @@ func (t *turnQueue) grantTurnToNextWorker() {
 		return
 	}
 	next := t.waiting[0]
-	t.waiting = dropFirst(t.waiting)
+	t.waiting = plan.DropFirst(t.waiting)
 	t.granted = append(t.granted, next)
 	next.wake()
 }
@@ -128,7 +130,7 @@ type turnState struct {
 // acquires a turn from the turnQueue if it needs one. If it returns false, the worker is woken when
 // it is granted a turn. A router with at most batchSize routes needs no turn.
 func (n *peerWorker) tryAcquireTurn() bool {
-	if n.turn.end != nil || n.turns == nil || max(len(n.rib.table), n.assigned.plan.classes.countFor(&n.assigned.router)) <= batchSize {
+	if n.turn.end != nil || n.turns == nil || max(len(n.rib.table), countFor(n.assigned.plan.Classes, &n.assigned.router)) <= batchSize {
 		return true
 	}
 	n.turn.end = n.turns.tryBeginTurn(n, totalCPUWait)

@@ -1,4 +1,8 @@
-package bgp
+// Package guard is the last safety check before a route is announced. It decodes the wire form of
+// each route, and refuses one that acts on a protected address, lies outside official prefixes or
+// could reset a router's session. It shares no code with the decision in package policy/decide, and
+// proves at start-up, with synthetic violations, that it refuses them. Package bgp calls it.
+package guard
 
 import (
 	"fmt"
@@ -13,7 +17,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// guard is the speaker's final safety check on a route, based on the match decoded from the bytes
+// Guard is the speaker's final safety check on a route, based on the match decoded from the bytes
 // that will be sent. The route must have exactly one destination, which lies inside an official
 // prefix and overlaps neither a protected nor a built-in protected prefix. The prefix of an RTBH
 // route must not be shorter than allowed. An Upstream route is checked separately for each router,
@@ -21,9 +25,9 @@ import (
 //
 // The guard is the second of two independent checks; package policy/decide performs the first. A
 // guard is immutable after Speaker.buildGuard.
-type guard struct {
+type Guard struct {
 	official     bart.Lite
-	unassigned   bart.Lite // destinations that are permitted only for FlowSpec rules
+	Unassigned   bart.Lite // destinations that are permitted only for FlowSpec rules
 	protected    bart.Lite
 	builtIn      bart.Lite
 	hasOfficial  bool // true if official is not empty
@@ -47,11 +51,11 @@ func builtInProtected() []netip.Prefix {
 	}
 }
 
-// newGuard returns a guard for the given official and protected prefixes. It returns an error for
+// New returns a guard for the given official and protected prefixes. It returns an error for
 // an invalid prefix instead of skipping it, because skipping a protected prefix would leave it
 // unprotected.
-func newGuard(official, protected []netip.Prefix, shortest wanted.Lengths, upstreams ...wanted.Service) (*guard, error) {
-	g := &guard{shortestRTBH: shortest, upstreams: upstreams}
+func New(official, protected []netip.Prefix, shortest wanted.Lengths, upstreams ...wanted.Service) (*Guard, error) {
+	g := &Guard{shortestRTBH: shortest, upstreams: upstreams}
 	if g.shortestRTBH.IPv4 == 0 {
 		g.shortestRTBH.IPv4 = 32
 	}
@@ -77,13 +81,13 @@ func newGuard(official, protected []netip.Prefix, shortest wanted.Lengths, upstr
 	return g, nil
 }
 
-// check returns nil if a route of the given kind may be announced with the match m, and the reason
+// Check returns nil if a route of the given kind may be announced with the match m, and the reason
 // for the refusal otherwise. The match must have been decoded from the route's encoded bytes. For
 // an Upstream route, req describes the route at one router and is checked too; for other kinds it
 // is nil. A nil guard refuses every route.
-func (g *guard) check(kind wanted.Kind, m flowspec.Match, req *upstreamRequest) *refusal {
+func (g *Guard) Check(kind wanted.Kind, m flowspec.Match, req *UpstreamRequest) *Refusal {
 	if g == nil || !g.hasOfficial {
-		return newRefusal(wanted.RefusedNotOfficial, "no official prefixes are configured, so no route may be announced")
+		return NewRefusal(wanted.RefusedNotOfficial, "no official prefixes are configured, so no route may be announced")
 	}
 	dst, refused := singleDestination(m)
 	if refused != nil {
@@ -91,12 +95,12 @@ func (g *guard) check(kind wanted.Kind, m flowspec.Match, req *upstreamRequest) 
 	}
 	switch {
 	case g.builtIn.OverlapsPrefix(dst):
-		return newRefusal(wanted.RefusedBuiltIn, "destination %s overlaps multicast, link-local, loopback or unspecified space", dst)
+		return NewRefusal(wanted.RefusedBuiltIn, "destination %s overlaps multicast, link-local, loopback or unspecified space", dst)
 	case g.protected.OverlapsPrefix(dst):
-		return newRefusal(wanted.RefusedProtected, "destination %s overlaps a protected prefix", dst)
-	case kind == wanted.FlowSpec && g.unassigned.LookupPrefix(dst):
+		return NewRefusal(wanted.RefusedProtected, "destination %s overlaps a protected prefix", dst)
+	case kind == wanted.FlowSpec && g.Unassigned.LookupPrefix(dst):
 	case !g.official.LookupPrefix(dst):
-		return newRefusal(wanted.RefusedNotOfficial, "destination %s is not inside an official prefix", dst)
+		return NewRefusal(wanted.RefusedNotOfficial, "destination %s is not inside an official prefix", dst)
 	}
 	switch kind {
 	case wanted.FlowSpec:
@@ -106,19 +110,19 @@ func (g *guard) check(kind wanted.Kind, m flowspec.Match, req *upstreamRequest) 
 	case wanted.Upstream:
 		return g.checkUpstreamRequest(dst, req)
 	default:
-		return newRefusal(wanted.RefusedKind, "unknown route kind %d", kind)
+		return NewRefusal(wanted.RefusedKind, "unknown route kind %d", kind)
 	}
 }
 
 // checkRTBHLength refuses an RTBH prefix that is shorter than the configured minimum, because it
 // would blackhole more addresses than allowed (RFC 7999 section 3.3).
-func (g *guard) checkRTBHLength(dst netip.Prefix) *refusal {
+func (g *Guard) checkRTBHLength(dst netip.Prefix) *Refusal {
 	least := g.shortestRTBH.IPv6
 	if dst.Addr().Is4() {
 		least = g.shortestRTBH.IPv4
 	}
 	if dst.Bits() < int(least) {
-		return newRefusal(wanted.RefusedTooShort, "destination %s of an RTBH route is shorter than /%d", dst, least)
+		return NewRefusal(wanted.RefusedTooShort, "destination %s of an RTBH route is shorter than /%d", dst, least)
 	}
 	return nil
 }
@@ -126,8 +130,8 @@ func (g *guard) checkRTBHLength(dst netip.Prefix) *refusal {
 // checkUpstreamRequest refuses an Upstream route unless every requested service is known, is
 // reachable through the router and may be asked for dst, and the route's tags are valid communities
 // that trigger those services and no others.
-func (g *guard) checkUpstreamRequest(dst netip.Prefix, req *upstreamRequest) *refusal {
-	reject := func(format string, args ...any) *refusal { return newRefusal(wanted.RefusedUpstream, format, args...) }
+func (g *Guard) checkUpstreamRequest(dst netip.Prefix, req *UpstreamRequest) *Refusal {
+	reject := func(format string, args ...any) *Refusal { return NewRefusal(wanted.RefusedUpstream, format, args...) }
 	if req == nil || len(req.services) == 0 {
 		return reject("the route for %s does not specify an upstream", dst)
 	}
@@ -172,19 +176,19 @@ func (g *guard) checkUpstreamRequest(dst netip.Prefix, req *upstreamRequest) *re
 // checkServiceDestination refuses a blackhole for more than one address, and a diversion of any
 // prefix that the scrubbing centre does not list. It also refuses a diversion through a session
 // that carries blackholes, because that router would discard the traffic of the whole prefix.
-func (g *guard) checkServiceDestination(s *wanted.Service, dst netip.Prefix, router string) *refusal {
+func (g *Guard) checkServiceDestination(s *wanted.Service, dst netip.Prefix, router string) *Refusal {
 	isBlackholeAtRouter := func(other wanted.Service) bool {
 		return len(other.Diverts) == 0 && slices.Contains(other.Routers, router)
 	}
 	switch {
 	case len(s.Diverts) == 0 && !dst.IsSingleIP():
-		return newRefusal(wanted.RefusedUpstream, "destination %s has more than one address, but upstream blackholing is for single addresses only", dst)
+		return NewRefusal(wanted.RefusedUpstream, "destination %s has more than one address, but upstream blackholing is for single addresses only", dst)
 	case len(s.Diverts) == 0:
 		return nil
 	case !slices.Contains(s.Diverts, dst):
-		return newRefusal(wanted.RefusedUpstream, "destination %s is not one of the prefixes that upstream %q scrubs", dst, s.Name)
+		return NewRefusal(wanted.RefusedUpstream, "destination %s is not one of the prefixes that upstream %q scrubs", dst, s.Name)
 	case slices.ContainsFunc(g.upstreams, isBlackholeAtRouter):
-		return newRefusal(wanted.RefusedUpstream, "router %q also carries blackhole routes, so it could discard the traffic to %s: "+
+		return NewRefusal(wanted.RefusedUpstream, "router %q also carries blackhole routes, so it could discard the traffic to %s: "+
 			"give upstream %q a Router document of its own", router, dst, s.Name)
 	}
 	return nil
@@ -192,50 +196,51 @@ func (g *guard) checkServiceDestination(s *wanted.Service, dst netip.Prefix, rou
 
 // singleDestination returns the destination prefix of m. It refuses m unless m has exactly one
 // destination, which is a valid masked prefix of m's address family and has no offset.
-func singleDestination(m flowspec.Match) (netip.Prefix, *refusal) {
+func singleDestination(m flowspec.Match) (netip.Prefix, *Refusal) {
 	var dst netip.Prefix
 	for _, c := range m.Components {
 		if c.Type != flowspec.DestinationPrefix {
 			continue
 		}
 		if dst.IsValid() {
-			return dst, newRefusal(wanted.RefusedNoDestination, "the rule has two destinations")
+			return dst, NewRefusal(wanted.RefusedNoDestination, "the rule has two destinations")
 		}
 		if c.Offset != 0 {
-			return dst, newRefusal(wanted.RefusedOffset, "destination %s has an offset of %d bits, which is not allowed",
+			return dst, NewRefusal(wanted.RefusedOffset, "destination %s has an offset of %d bits, which is not allowed",
 				c.Prefix, c.Offset)
 		}
 		if !c.Prefix.IsValid() || c.Prefix != c.Prefix.Masked() {
-			return dst, newRefusal(wanted.RefusedNoDestination, "destination %q is not a prefix", c.Prefix)
+			return dst, NewRefusal(wanted.RefusedNoDestination, "destination %q is not a prefix", c.Prefix)
 		}
 		dst = c.Prefix
 	}
 	if !dst.IsValid() {
-		return dst, newRefusal(wanted.RefusedNoDestination, "the rule has no destination and would act on all traffic")
+		return dst, NewRefusal(wanted.RefusedNoDestination, "the rule has no destination and would act on all traffic")
 	}
 	is4 := dst.Addr().Is4()
 	validIPv4 := is4 && m.Family == flowspec.IPv4
 	validIPv6 := !is4 && m.Family == flowspec.IPv6 && !dst.Addr().Is4In6()
 	if !validIPv4 && !validIPv6 {
-		return dst, newRefusal(wanted.RefusedNoDestination, "destination %s does not match the rule's address family", dst)
+		return dst, NewRefusal(wanted.RefusedNoDestination, "destination %s does not match the rule's address family", dst)
 	}
 	return dst, nil
 }
 
-func newRefusal(code wanted.RefusalCode, format string, args ...any) *refusal {
-	return &refusal{code: code, text: fmt.Sprintf(format, args...)}
+// NewRefusal returns a refusal with the given code and a formatted explanation.
+func NewRefusal(code wanted.RefusalCode, format string, args ...any) *Refusal {
+	return &Refusal{Code: code, Text: fmt.Sprintf(format, args...)}
 }
 
-// verifyRefusesProtected tests the guard with the actual tables that it will use. For each
+// VerifyRefusesProtected tests the guard with the actual tables that it will use. For each
 // protected and built-in prefix, the guard must refuse as destinations the prefix itself, its first
 // and last address, and a covering prefix. Each test destination is cross-checked with
 // flowspec.Match.Reaches, so that a mistake in building the test cases is detected as well as a
 // mistake in the tables.
-func (g *guard) verifyRefusesProtected(protected []netip.Prefix) error {
+func (g *Guard) VerifyRefusesProtected(protected []netip.Prefix) error {
 	req := g.validUpstreamRequest()
 	mustRefuse := func(p netip.Prefix) error {
 		for _, kind := range [...]wanted.Kind{wanted.FlowSpec, wanted.RTBH, wanted.Upstream} {
-			if g.check(kind, matchForDestination(p), req) == nil {
+			if g.Check(kind, MatchForDestination(p), req) == nil {
 				return fmt.Errorf("protected destination %q was accepted for route kind %d: %w", p, kind, ErrGuardToothless)
 			}
 		}
@@ -245,7 +250,7 @@ func (g *guard) verifyRefusesProtected(protected []netip.Prefix) error {
 		for _, p := range list {
 			p = p.Masked()
 			for _, q := range overlappingPrefixes(p) {
-				if !matchForDestination(q).Reaches(p) {
+				if !MatchForDestination(q).Reaches(p) {
 					return fmt.Errorf("cannot test protected prefix %q: test destination %q does not overlap it: %w",
 						p, q, ErrGuardToothless)
 				}
@@ -260,10 +265,10 @@ func (g *guard) verifyRefusesProtected(protected []netip.Prefix) error {
 
 // validUpstreamRequest returns a request that passes checkUpstreamRequest, so that a refusal can be
 // attributed to the destination. It returns nil if the configured upstreams allow no such request.
-func (g *guard) validUpstreamRequest() *upstreamRequest {
+func (g *Guard) validUpstreamRequest() *UpstreamRequest {
 	for _, s := range g.upstreams {
 		for _, router := range s.Routers {
-			req := &upstreamRequest{router: router, services: []string{s.Name}, tags: []community.Community{s.Tag}}
+			req := &UpstreamRequest{router: router, services: []string{s.Name}, tags: []community.Community{s.Tag}}
 			if g.checkUpstreamRequest(netip.PrefixFrom(netip.IPv6Unspecified(), 128), req) == nil {
 				return req
 			}
@@ -279,7 +284,8 @@ func overlappingPrefixes(p netip.Prefix) []netip.Prefix {
 	return []netip.Prefix{p, host(p.Addr()), host(netipx.PrefixLastIP(p)), netip.PrefixFrom(p.Addr(), p.Bits()/2).Masked()}
 }
 
-func matchForDestination(p netip.Prefix) flowspec.Match {
+// MatchForDestination returns the match that selects all packets to p.
+func MatchForDestination(p netip.Prefix) flowspec.Match {
 	f := flowspec.IPv6
 	if p.Addr().Is4() {
 		f = flowspec.IPv4

@@ -1,4 +1,4 @@
-package bgp
+package guard
 
 import (
 	"errors"
@@ -48,41 +48,41 @@ func decodeUnicast(f flowspec.Family, b []byte) (netip.Prefix, error) {
 
 // encodeAndCheckUnicast encodes an RTBH or Upstream route, verifies its key and that the NLRI
 // decodes to the same prefix, and applies the guard. It returns nil if the route may be sent.
-func (j *checkedRoute) encodeAndCheckUnicast(g *guard) *refusal {
-	want := j.route.Rule
+func (j *CheckedRoute) encodeAndCheckUnicast(g *Guard) *Refusal {
+	want := j.Route.Rule
 	if len(want.Actions) > 0 {
-		return newRefusal(wanted.RefusedEncoding, "a blackhole route always discards, and cannot have the action %s", want.Actions[0])
+		return NewRefusal(wanted.RefusedEncoding, "a blackhole route always discards, and cannot have the action %s", want.Actions[0])
 	}
 	dst, no := singleDestination(want.Match)
 	if no != nil {
 		return no
 	}
 	if len(want.Match.Components) > 1 {
-		return newRefusal(wanted.RefusedEncoding, "a blackhole route matches only a destination, but %q has other conditions", want.Match)
+		return NewRefusal(wanted.RefusedEncoding, "a blackhole route matches only a destination, but %q has other conditions", want.Match)
 	}
 	var err error
-	if j.nlri, err = appendUnicast(nil, dst); err != nil {
-		return newRefusal(wanted.RefusedEncoding, "%v", err)
+	if j.NLRI, err = appendUnicast(nil, dst); err != nil {
+		return NewRefusal(wanted.RefusedEncoding, "%v", err)
 	}
 	mark := byte(0)
-	if j.route.Kind == wanted.Upstream {
+	if j.Route.Kind == wanted.Upstream {
 		mark = 0xff
 	}
-	if own := string([]byte{byte(j.family()), mark}) + string(j.nlri); string(j.route.Key) != own {
-		return newRefusal(wanted.RefusedKey, "route key %s does not match the encoded NLRI %x", j.route.Key, j.nlri)
+	if own := string([]byte{byte(j.Family()), mark}) + string(j.NLRI); string(j.Route.Key) != own {
+		return NewRefusal(wanted.RefusedKey, "route key %s does not match the encoded NLRI %x", j.Route.Key, j.NLRI)
 	}
-	wire, err := decodeUnicast(j.family(), j.nlri)
+	wire, err := decodeUnicast(j.Family(), j.NLRI)
 	if err != nil {
-		return newRefusal(wanted.RefusedRoundTrip, "cannot decode the encoded NLRI: %v", err)
+		return NewRefusal(wanted.RefusedRoundTrip, "cannot decode the encoded NLRI: %v", err)
 	}
 	if wire != dst {
-		return newRefusal(wanted.RefusedRoundTrip, "the encoded NLRI decodes to a different prefix, %q", wire)
+		return NewRefusal(wanted.RefusedRoundTrip, "the encoded NLRI decodes to a different prefix, %q", wire)
 	}
-	j.dst = wire
-	if j.route.Kind == wanted.Upstream {
+	j.Dst = wire
+	if j.Route.Kind == wanted.Upstream {
 		return j.checkUpstreamRouters(g)
 	}
-	return g.check(wanted.RTBH, matchForDestination(wire), nil)
+	return g.Check(wanted.RTBH, MatchForDestination(wire), nil)
 }
 
 // discardNextHop returns the next hop for RTBH and Upstream routes of family f at router r, or the
@@ -94,13 +94,13 @@ func discardNextHop(r *wanted.Router, f flowspec.Family) netip.Addr {
 	return r.DiscardIPv6
 }
 
-// nextHopOf returns the next hop with which j is announced to r. It returns the zero Addr for a
+// NextHopOf returns the next hop with which j is announced to r. It returns the zero Addr for a
 // FlowSpec rule, which has no next hop (RFC 8955 section 4).
-func nextHopOf(r *wanted.Router, j *checkedRoute) netip.Addr {
-	if j.route.Kind == wanted.FlowSpec {
+func NextHopOf(r *wanted.Router, j *CheckedRoute) netip.Addr {
+	if j.Route.Kind == wanted.FlowSpec {
 		return netip.Addr{}
 	}
-	return discardNextHop(r, j.family())
+	return discardNextHop(r, j.Family())
 }
 
 // validateDiscardNextHops returns an error if a discard next hop of r is not a usable unicast
@@ -122,9 +122,9 @@ func validateDiscardNextHops(r *wanted.Router) error {
 	return nil
 }
 
-// unusableReason returns the reason why the configuration of r prevents a session, or "" if r may
+// UnusableReason returns the reason why the configuration of r prevents a session, or "" if r may
 // be dialled.
-func unusableReason(r *wanted.Router) string {
+func UnusableReason(r *wanted.Router) string {
 	switch {
 	case r.Unusable != "":
 		return r.Unusable
@@ -137,65 +137,65 @@ func unusableReason(r *wanted.Router) string {
 	}
 }
 
-// refusalForRouter returns the reason why j must not be sent to r regardless of the state of the
+// RefusalForRouter returns the reason why j must not be sent to r regardless of the state of the
 // session, or nil if there is none.
-func refusalForRouter(r *wanted.Router, j *checkedRoute) *refusal {
+func RefusalForRouter(r *wanted.Router, j *CheckedRoute) *Refusal {
 	switch {
-	case j.refusedAt[r.Name] != nil:
-		return j.refusedAt[r.Name]
-	case j.refusal != nil || j.route.Kind == wanted.FlowSpec:
-		return j.refusal
-	case !discardNextHop(r, j.family()).IsValid():
-		return newRefusal(wanted.RefusedNoNextHop, "router %q has no discard next hop for %s", r.Name, j.dst)
-	case j.route.Kind == wanted.Upstream && r.Group != r.Name:
+	case j.RefusedAt[r.Name] != nil:
+		return j.RefusedAt[r.Name]
+	case j.Refusal != nil || j.Route.Kind == wanted.FlowSpec:
+		return j.Refusal
+	case !discardNextHop(r, j.Family()).IsValid():
+		return NewRefusal(wanted.RefusedNoNextHop, "router %q has no discard next hop for %s", r.Name, j.Dst)
+	case j.Route.Kind == wanted.Upstream && r.Group != r.Name:
 		// The router would receive a route that was checked for a different router.
-		return newRefusal(wanted.RefusedUpstream, "router %q carries upstream routes, so its group must be its own name, not %q; "+
+		return NewRefusal(wanted.RefusedUpstream, "router %q carries upstream routes, so its group must be its own name, not %q; "+
 			"remove group from its Router document", r.Name, r.Group)
 	}
 	return nil
 }
 
-// upstreamRequest describes the provider services that an Upstream route requests through one
+// UpstreamRequest describes the provider services that an Upstream route requests through one
 // router.
-type upstreamRequest struct {
+type UpstreamRequest struct {
 	router   string // name of the router
 	services []string
 	// tags holds the route's communities, other than those that every route carries.
 	tags []community.Community
 }
 
-// upstreamRequestFor returns the request that j makes through the named router, or nil if j is not
+// UpstreamRequestFor returns the request that j makes through the named router, or nil if j is not
 // an Upstream route.
-func (j *checkedRoute) upstreamRequestFor(router string) *upstreamRequest {
-	if j.route.Kind != wanted.Upstream {
+func (j *CheckedRoute) UpstreamRequestFor(router string) *UpstreamRequest {
+	if j.Route.Kind != wanted.Upstream {
 		return nil
 	}
-	return &upstreamRequest{router: router, services: j.route.Upstreams, tags: j.tags}
+	return &UpstreamRequest{router: router, services: j.Route.Upstreams, tags: j.Tags}
 }
 
 // checkUpstreamRouters sets the tags of an Upstream route, applies the guard for each router that
-// should receive it, and records the refusals in j.refusedAt. It refuses the route as a whole if it
+// should receive it, and records the refusals in j.RefusedAt. It refuses the route as a whole if it
 // has too many tags or is refused at every router.
-func (j *checkedRoute) checkUpstreamRouters(g *guard) *refusal {
+func (j *CheckedRoute) checkUpstreamRouters(g *Guard) *Refusal {
 	if g != nil {
-		j.tags = serviceTags(g.upstreams, j.route.Upstreams)
+		j.Tags = serviceTags(g.upstreams, j.Route.Upstreams)
 	}
-	if len(j.tags) > session.MaxTags {
-		return newRefusal(wanted.RefusedEncoding, "the route has %d tags, but at most %d fit in an UPDATE", len(j.tags), session.MaxTags)
+	if len(j.Tags) > session.MaxTags {
+		return NewRefusal(wanted.RefusedEncoding, "the route has %d tags, but at most %d fit in an UPDATE", len(j.Tags), session.MaxTags)
 	}
-	var last *refusal
+	var last *Refusal
 	allowed := false
-	for _, router := range j.route.Groups {
+	for _, router := range j.Route.Groups {
 		// A router that carries Upstream routes is its own group.
-		refused := g.check(wanted.Upstream, matchForDestination(j.dst), j.upstreamRequestFor(router))
+		refused := g.Check(wanted.Upstream, MatchForDestination(j.Dst), j.UpstreamRequestFor(router))
 		if refused == nil {
 			allowed = true
 			continue
 		}
-		if j.refusedAt == nil {
-			j.refusedAt = make(map[string]*refusal)
+		if j.RefusedAt == nil {
+			j.RefusedAt = make(map[string]*Refusal)
 		}
-		j.refusedAt[router], last = refused, refused
+		j.RefusedAt[router], last = refused, refused
 	}
 	if allowed {
 		return nil

@@ -1,4 +1,4 @@
-package bgp
+package plan
 
 import (
 	"cmp"
@@ -7,19 +7,20 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/internal/guard"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// maxIncrementalChanges is the largest number of changed routes for which a new Set is processed
+// MaxIncrementalChanges is the largest number of changed routes for which a new Set is processed
 // incrementally instead of in full.
-const maxIncrementalChanges = 256
+const MaxIncrementalChanges = 256
 
-// setDiff describes how the routes of one Set differ from those of the previous Set. If the
+// SetDiff describes how the routes of one Set differ from those of the previous Set. If the
 // difference is large or unknown, the fields from and hunks are nil.
-type setDiff struct {
-	from, to *wanted.Set
-	hunks    []wanted.Hunk
-	ordered  bool // to.Routes is sorted by key
+type SetDiff struct {
+	From, To *wanted.Set
+	Hunks    []wanted.Hunk
+	Ordered  bool // to.Routes is sorted by key
 }
 
 // checkDuplicateKeys returns an error if two routes have the same key and a group in common,
@@ -72,20 +73,20 @@ func checkSortedKeys(routes []*wanted.Route, within wanted.Extent) (ordered bool
 
 func duplicateKeyError(routes []*wanted.Route, first, second int, group string) error {
 	return fmt.Errorf("cannot use route %d: route %d has the same key %q for group %q: %w",
-		second, first, routes[second].Key, group, ErrInvalidSet)
+		second, first, routes[second].Key, group, guard.ErrInvalidSet)
 }
 
-// validateAndDiffSet validates w and returns how it differs from the previous Set, last.to. The
+// ValidateAndDiffSet validates w and returns how it differs from the previous Set, last.to. The
 // argument last is nil for the first Set. Prefix lists and route keys that have not changed are not
 // validated again. The content of individual routes is checked later, so that one faulty route does
 // not invalidate the Set.
-func validateAndDiffSet(last *setDiff, w *wanted.Set) (*setDiff, error) {
-	d := &setDiff{to: w}
+func ValidateAndDiffSet(last *SetDiff, w *wanted.Set) (*SetDiff, error) {
+	d := &SetDiff{To: w}
 	var before wanted.Set
 	if last != nil {
-		d.from, before = last.to, *last.to
+		d.From, before = last.To, *last.To
 	}
-	if err := validateRouters(w.Routers); err != nil {
+	if err := guard.ValidateRouters(w.Routers); err != nil {
 		return nil, err
 	}
 	for _, list := range [...]struct{ before, now []netip.Prefix }{{before.Official, w.Official}, {before.Protected, w.Protected}, {before.Unassigned, w.Unassigned}} {
@@ -93,33 +94,33 @@ func validateAndDiffSet(last *setDiff, w *wanted.Set) (*setDiff, error) {
 			continue
 		}
 		if i := slices.IndexFunc(list.now, func(p netip.Prefix) bool { return !p.IsValid() || p.Addr().Is4In6() }); i >= 0 {
-			return nil, fmt.Errorf("cannot use prefix %q: %w", list.now[i], ErrInvalidSet)
+			return nil, fmt.Errorf("cannot use prefix %q: %w", list.now[i], guard.ErrInvalidSet)
 		}
 	}
 	if i := slices.Index(w.Routes, nil); i >= 0 {
-		return nil, fmt.Errorf("cannot use route %d: it is nil: %w", i, ErrInvalidSet)
+		return nil, fmt.Errorf("cannot use route %d: it is nil: %w", i, guard.ErrInvalidSet)
 	}
 	if s := w.ShortestRTBH; s.IPv4 > 32 || s.IPv6 > 128 {
 		return nil, fmt.Errorf("cannot use /%d and /%d as the shortest IPv4 and IPv6 RTBH prefix lengths: %w",
-			s.IPv4, s.IPv6, ErrInvalidSet)
+			s.IPv4, s.IPv6, guard.ErrInvalidSet)
 	}
-	if last != nil && last.ordered {
+	if last != nil && last.Ordered {
 		var few bool
-		d.hunks, few = wanted.Diff(before.Routes, w.Routes, maxIncrementalChanges)
+		d.Hunks, few = wanted.Diff(before.Routes, w.Routes, MaxIncrementalChanges)
 		if few {
-			ordered, err := checkDuplicateKeysInDiff(w.Routes, d.hunks)
+			ordered, err := checkDuplicateKeysInDiff(w.Routes, d.Hunks)
 			if err != nil {
 				return nil, err
 			}
-			d.ordered = ordered
+			d.Ordered = ordered
 			if ordered {
 				return d, nil
 			}
 		}
 	}
-	d.from, d.hunks = nil, nil
+	d.From, d.Hunks = nil, nil
 	var err error
-	d.ordered, err = checkDuplicateKeys(w.Routes)
+	d.Ordered, err = checkDuplicateKeys(w.Routes)
 	return d, err
 }
 
@@ -132,57 +133,18 @@ func checkDuplicateKeysInDiff(routes []*wanted.Route, hunks []wanted.Hunk) (orde
 	return true, nil
 }
 
-// applyDiff incrementally updates checkedRoutes and byUrgency from the Set d.from to the Set d.to.
-// The guard must be the same for both Sets.
-func (b *planner) applyDiff(d *setDiff) {
-	verdicts := make([]*checkedRoute, 0, len(d.to.Routes))
-	var removed, added []*checkedRoute
-	at, earliestRemoved := 0, false
-	for _, h := range d.hunks {
-		verdicts = append(verdicts, b.checkedRoutes[at:h.Before.From]...)
-		old, first := b.checkedRoutes[h.Before.From:h.Before.To], len(verdicts)
-		for i := h.After.From; i < h.After.To; i++ {
-			verdicts = append(verdicts, b.prepareRoute(d.to.Routes[i], old))
-			b.earliestExpiry = min(b.earliestExpiry, d.to.Routes[i].NotAfter)
-		}
-		for _, j := range old {
-			if !slices.Contains(verdicts[first:], j) {
-				removed = append(removed, j)
-				earliestRemoved = earliestRemoved || j.route.NotAfter <= b.earliestExpiry
-			}
-		}
-		for _, j := range verdicts[first:] {
-			if !slices.Contains(old, j) {
-				added = append(added, j)
-			}
-		}
-		at = h.Before.To
-	}
-	// Allocate new slices each time, because Status may still read the old checkedRoutes, and older
-	// plans still refer to the old byUrgency.
-	b.checkedRoutes = append(verdicts, b.checkedRoutes[at:]...)
-	if earliestRemoved { // The route with the earliest expiry was removed.
-		b.earliestExpiry = earliestNotAfter(d.to.Routes)
-	}
-	b.classes = b.classes.withRoutesCounted(removed, -1).withRoutesCounted(added, 1)
-	b.removed, b.added = dropRefusedRoutes(removed), dropRefusedRoutes(added)
-	if len(b.removed)+len(b.added) > 0 {
-		b.byUrgency = mergeByUrgency(b.byUrgency, b.removed, b.added)
-	}
+// DropRefusedRoutes removes the refused routes from js in place, and returns the shortened slice.
+func DropRefusedRoutes(js []*guard.CheckedRoute) []*guard.CheckedRoute {
+	return slices.DeleteFunc(js, func(j *guard.CheckedRoute) bool { return j.Refusal != nil })
 }
 
-// dropRefusedRoutes removes the refused routes from js in place, and returns the shortened slice.
-func dropRefusedRoutes(js []*checkedRoute) []*checkedRoute {
-	return slices.DeleteFunc(js, func(j *checkedRoute) bool { return j.refusal != nil })
-}
-
-// mergeByUrgency returns an updated copy of the list sorted, which is in order of urgency. The copy
+// MergeByUrgency returns an updated copy of the list sorted, which is in order of urgency. The copy
 // omits the removed routes, and has the added routes at their positions in that order.
-func mergeByUrgency(sorted, removed, added []*checkedRoute) []*checkedRoute {
-	out := make([]*checkedRoute, 0, len(sorted)+len(added))
+func MergeByUrgency(sorted, removed, added []*guard.CheckedRoute) []*guard.CheckedRoute {
+	out := make([]*guard.CheckedRoute, 0, len(sorted)+len(added))
 	gone := make([]int, len(removed))
 	for k, j := range removed {
-		i, _ := slices.BinarySearchFunc(sorted, j, compareMostUrgentFirst)
+		i, _ := slices.BinarySearchFunc(sorted, j, CompareMostUrgentFirst)
 		for sorted[i] != j { // Skip routes with the same key for other groups.
 			i++
 		}
@@ -196,8 +158,8 @@ func mergeByUrgency(sorted, removed, added []*checkedRoute) []*checkedRoute {
 		}
 		out, at = append(out, sorted[at:end]...), end
 	}
-	for _, j := range slices.SortedFunc(slices.Values(added), compareMostUrgentFirst) {
-		i, _ := slices.BinarySearchFunc(sorted, j, compareMostUrgentFirst)
+	for _, j := range slices.SortedFunc(slices.Values(added), CompareMostUrgentFirst) {
+		i, _ := slices.BinarySearchFunc(sorted, j, CompareMostUrgentFirst)
 		keepUpTo(i)
 		out = append(out, j)
 	}

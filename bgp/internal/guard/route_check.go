@@ -1,4 +1,4 @@
-package bgp
+package guard
 
 import (
 	"cmp"
@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/tidegate/tidegate/bgp/community"
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -13,104 +14,105 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// refusal is the reason why a route is not sent, as a stable code and a text for operators.
-type refusal struct {
-	code wanted.RefusalCode
-	text string
+// Refusal is the reason why a route is not sent, as a stable code and a text for operators.
+type Refusal struct {
+	Code wanted.RefusalCode
+	Text string
 }
 
-// checkedRoute is a route with the result of the speaker's safety checks: either its encoding,
+// CheckedRoute is a route with the result of the speaker's safety checks: either its encoding,
 // which may be sent, or a refusal. It is immutable once a plan refers to it.
-type checkedRoute struct {
-	// route is a copy, so that a long-lived checkedRoute does not keep an old Set in memory.
-	route wanted.Route
-	// refusal is nil if the route passed the checks, in which case nlri, dst and actions are valid.
-	refusal *refusal
+type CheckedRoute struct {
+	// Route is a copy, so that a long-lived CheckedRoute does not keep an old Set in memory.
+	Route wanted.Route
+	// Refusal is nil if the route passed the checks, in which case nlri, dst and actions are valid.
+	Refusal *Refusal
 
-	dst netip.Prefix
-	// nlri holds the encoded components of a FlowSpec rule without the length field, or the whole
+	Dst netip.Prefix
+	// NLRI holds the encoded components of a FlowSpec rule without the length field, or the whole
 	// NLRI of an RTBH or Upstream route.
-	nlri    []byte
-	actions session.Actions
-	// tags holds the communities of the services that an Upstream route requests.
-	tags []community.Community
-	// refusedAt holds the refusals of an Upstream route at individual routers, keyed by router
+	NLRI    []byte
+	Actions session.Actions
+	// Tags holds the communities of the services that an Upstream route requests.
+	Tags []community.Community
+	// RefusedAt holds the refusals of an Upstream route at individual routers, keyed by router
 	// name.
-	refusedAt map[string]*refusal
-	path      *session.Path // set by planner.prepareRoute
+	RefusedAt map[string]*Refusal
+	Path      *session.Path // set by planner.prepareRoute
 }
 
-func (j *checkedRoute) family() flowspec.Family { return j.route.Rule.Match.Family }
+// Family returns the address family of the route.
+func (j *CheckedRoute) Family() flowspec.Family { return j.Route.Rule.Match.Family }
 
-// sameAttributes reports whether j and o have the same MED and communities, so that a router that
+// SameAttributes reports whether j and o have the same MED and communities, so that a router that
 // has one of them needs no UPDATE for the other.
-func (j *checkedRoute) sameAttributes(o *checkedRoute) bool {
-	return j.route.MED == o.route.MED && j.sameCommunities(o)
+func (j *CheckedRoute) SameAttributes(o *CheckedRoute) bool {
+	return j.Route.MED == o.Route.MED && j.SameCommunities(o)
 }
 
-// sameCommunities reports whether j and o have the same actions and upstream tags.
-func (j *checkedRoute) sameCommunities(o *checkedRoute) bool {
-	return j.actions == o.actions && slices.Equal(j.tags, o.tags)
+// SameCommunities reports whether j and o have the same actions and upstream tags.
+func (j *CheckedRoute) SameCommunities(o *CheckedRoute) bool {
+	return j.Actions == o.Actions && slices.Equal(j.Tags, o.Tags)
 }
 
-// checkRoute runs all checks that precede sending r: it encodes the route, decodes it again,
+// CheckRoute runs all checks that precede sending r: it encodes the route, decodes it again,
 // compares the result, checks that the encoding is safe for routers, and applies the guard. Any
 // failure, including a panic, refuses this route and no other.
-func checkRoute(g *guard, r *wanted.Route) (j *checkedRoute) {
-	j = &checkedRoute{route: *r}
+func CheckRoute(g *Guard, r *wanted.Route) (j *CheckedRoute) {
+	j = &CheckedRoute{Route: *r}
 	defer func() {
 		if v := recover(); v != nil {
-			j = &checkedRoute{route: *r, refusal: newRefusal(wanted.RefusedInternal, "internal error in the safety check: %v", v)}
+			j = &CheckedRoute{Route: *r, Refusal: NewRefusal(wanted.RefusedInternal, "internal error in the safety check: %v", v)}
 		}
 	}()
-	j.refusal = j.encodeAndCheck(g)
+	j.Refusal = j.encodeAndCheck(g)
 	return j
 }
 
-func (j *checkedRoute) encodeAndCheck(g *guard) *refusal {
-	switch j.route.Kind {
+func (j *CheckedRoute) encodeAndCheck(g *Guard) *Refusal {
+	switch j.Route.Kind {
 	case wanted.FlowSpec:
 		return j.encodeAndCheckFlowSpec(g)
 	case wanted.RTBH, wanted.Upstream:
 		return j.encodeAndCheckUnicast(g)
 	default:
-		return newRefusal(wanted.RefusedKind, "unknown route kind %d", j.route.Kind)
+		return NewRefusal(wanted.RefusedKind, "unknown route kind %d", j.Route.Kind)
 	}
 }
 
-func (j *checkedRoute) encodeAndCheckFlowSpec(g *guard) *refusal {
-	want := j.route.Rule
+func (j *CheckedRoute) encodeAndCheckFlowSpec(g *Guard) *Refusal {
+	want := j.Route.Rule
 	if !slices.ContainsFunc(want.Actions, hasEffect) {
-		return newRefusal(wanted.RefusedNoAction, "the rule has no effective action, so it would accept traffic; "+
+		return NewRefusal(wanted.RefusedNoAction, "the rule has no effective action, so it would accept traffic; "+
 			"accept rules are never announced")
 	}
 	var err error
-	if j.nlri, err = flowspec.AppendComponents(nil, want.Match); err != nil {
-		return newRefusal(wanted.RefusedEncoding, "%v", err)
+	if j.NLRI, err = flowspec.AppendComponents(nil, want.Match); err != nil {
+		return NewRefusal(wanted.RefusedEncoding, "%v", err)
 	}
-	if len(j.nlri) == 0 || len(j.nlri) > flowspec.MaxNLRILength {
-		return newRefusal(wanted.RefusedEncoding, "the encoded rule has an invalid length of %d bytes", len(j.nlri))
+	if len(j.NLRI) == 0 || len(j.NLRI) > flowspec.MaxNLRILength {
+		return NewRefusal(wanted.RefusedEncoding, "the encoded rule has an invalid length of %d bytes", len(j.NLRI))
 	}
-	if key := j.route.Key; len(key) == 0 || key[0] != byte(j.family()) || string(key[1:]) != string(j.nlri) {
-		return newRefusal(wanted.RefusedKey, "route key %s does not match the encoded NLRI %x", key, j.nlri)
+	if key := j.Route.Key; len(key) == 0 || key[0] != byte(j.Family()) || string(key[1:]) != string(j.NLRI) {
+		return NewRefusal(wanted.RefusedKey, "route key %s does not match the encoded NLRI %x", key, j.NLRI)
 	}
-	wire, err := flowspec.DecodeComponents(j.family(), j.nlri)
+	wire, err := flowspec.DecodeComponents(j.Family(), j.NLRI)
 	if err != nil {
-		return newRefusal(wanted.RefusedRoundTrip, "cannot decode the encoded NLRI: %v", err)
+		return NewRefusal(wanted.RefusedRoundTrip, "cannot decode the encoded NLRI: %v", err)
 	}
 	if !wire.Equal(want.Match) {
-		return newRefusal(wanted.RefusedRoundTrip, "the encoded NLRI decodes to a different match, %q", wire)
+		return NewRefusal(wanted.RefusedRoundTrip, "the encoded NLRI decodes to a different match, %q", wire)
 	}
 	if err := flowspec.CheckSafe(wire); err != nil {
-		return newRefusal(wanted.RefusedUnsafe, "%v", err)
+		return NewRefusal(wanted.RefusedUnsafe, "%v", err)
 	}
 	if no := j.encodeActions(want); no != nil {
 		return no
 	}
-	if no := g.check(wanted.FlowSpec, wire, nil); no != nil {
+	if no := g.Check(wanted.FlowSpec, wire, nil); no != nil {
 		return no
 	}
-	j.dst, _ = singleDestination(wire)
+	j.Dst, _ = singleDestination(wire)
 	return nil
 }
 
@@ -120,27 +122,27 @@ func hasEffect(a flowspec.Action) bool { return a.Type != flowspec.TrafficAction
 
 // encodeActions encodes the actions of rule into j.actions, and verifies that each one decodes to
 // the same action. It refuses a rule whose actions conflict.
-func (j *checkedRoute) encodeActions(rule flowspec.Rule) *refusal {
+func (j *CheckedRoute) encodeActions(rule flowspec.Rule) *Refusal {
 	switch err := rule.Validate(); {
 	case errors.Is(err, flowspec.ErrInterfering):
-		return newRefusal(wanted.RefusedInterfering, "%v", err)
+		return NewRefusal(wanted.RefusedInterfering, "%v", err)
 	case err != nil:
-		return newRefusal(wanted.RefusedEncoding, "%v", err)
+		return NewRefusal(wanted.RefusedEncoding, "%v", err)
 	}
 	var eight, twenty []byte
 	for _, a := range rule.Actions {
 		b, err := flowspec.AppendCommunity(nil, a)
 		if err != nil {
-			return newRefusal(wanted.RefusedEncoding, "%v", err)
+			return NewRefusal(wanted.RefusedEncoding, "%v", err)
 		}
 		got, err := decodeActionCommunity(a.Attribute(), b)
 		if err != nil {
-			return newRefusal(wanted.RefusedRoundTrip, "cannot decode action %s from its encoding %x: %v", a, b, err)
+			return NewRefusal(wanted.RefusedRoundTrip, "cannot decode action %s from its encoding %x: %v", a, b, err)
 		}
 		// The informational ASN has only two octets on the wire (RFC 8955 section 7.1).
 		a.ASN &= 0xffff
 		if got != a {
-			return newRefusal(wanted.RefusedRoundTrip, "the encoding of action %s decodes to a different action, %s", a, got)
+			return NewRefusal(wanted.RefusedRoundTrip, "the encoding of action %s decodes to a different action, %s", a, got)
 		}
 		if a.Attribute() == flowspec.AttrIPv6ExtendedCommunities {
 			twenty = append(twenty, b...)
@@ -148,7 +150,7 @@ func (j *checkedRoute) encodeActions(rule flowspec.Rule) *refusal {
 			eight = append(eight, b...)
 		}
 	}
-	j.actions = session.Actions{Extended: string(eight), IPv6Extended: string(twenty)}
+	j.Actions = session.Actions{Extended: string(eight), IPv6Extended: string(twenty)}
 	return nil
 }
 
@@ -175,11 +177,11 @@ func decodeActionCommunity(attribute uint8, b []byte) (flowspec.Action, error) {
 // errNotAnAction is wrapped by the errors for extended communities that are not FlowSpec actions.
 var errNotAnAction = errors.New("extended community is not a FlowSpec action")
 
-// reuseCheckResultFor applies the earlier check result j to r. It returns j itself if the route is
+// ReuseCheckResultFor applies the earlier check result j to r. It returns j itself if the route is
 // unchanged, an updated copy if only fields that do not affect the checks differ, and nil if r must
 // be checked again. The guard must be the one with which j was checked.
-func (j *checkedRoute) reuseCheckResultFor(r *wanted.Route) *checkedRoute {
-	o := &j.route
+func (j *CheckedRoute) ReuseCheckResultFor(r *wanted.Route) *CheckedRoute {
+	o := &j.Route
 	if o.Key != r.Key || o.Kind != r.Kind || !sameRule(&o.Rule, &r.Rule) || !slices.Equal(o.Upstreams, r.Upstreams) {
 		return nil
 	}
@@ -191,9 +193,9 @@ func (j *checkedRoute) reuseCheckResultFor(r *wanted.Route) *checkedRoute {
 		return j
 	}
 	c := *j
-	c.route = *r
+	c.Route = *r
 	if o.MED != r.MED || o.IsTest() != r.IsTest() {
-		c.path = nil
+		c.Path = nil
 	}
 	return &c
 }
@@ -209,14 +211,14 @@ func sameRule(a, b *flowspec.Rule) bool {
 	return a.Equal(*b)
 }
 
-// validateRouters returns an error that wraps ErrInvalidSet if a router has no name or invalid
+// ValidateRouters returns an error that wraps ErrInvalidSet if a router has no name or invalid
 // settings, or if two routers have the same name or the same address and port.
-func validateRouters(routers []wanted.Router) error {
+func ValidateRouters(routers []wanted.Router) error {
 	names := make(map[string]bool, len(routers))
 	ends := make(map[netip.AddrPort]bool, len(routers))
 	for i := range routers {
 		r := &routers[i]
-		end := netip.AddrPortFrom(r.Address, portOf(r))
+		end := netip.AddrPortFrom(r.Address, PortOf(r))
 		switch {
 		case r.Name == "":
 			return fmt.Errorf("cannot use router %d: no name: %w", i, ErrInvalidSet)
@@ -243,7 +245,7 @@ func validateRouter(r *wanted.Router) error {
 		return fmt.Errorf("cannot use router %q: unknown route kind %d: %w", r.Name, r.Carries, ErrInvalidSet)
 	case r.TTLSecurity && r.Multihop > 1:
 		return fmt.Errorf("cannot use router %q: TTL security and multihop cannot be combined: %w", r.Name, ErrInvalidSet)
-	case r.HoldTime != 0 && isInvalidHoldTime(r.HoldTime):
+	case r.HoldTime != 0 && IsInvalidHoldTime(r.HoldTime):
 		return fmt.Errorf("cannot use router %q: invalid hold time %s: %w", r.Name, r.HoldTime, ErrInvalidSet)
 	case r.MaxRoutes < 0 || r.RulesPerSecond < 0:
 		return fmt.Errorf("cannot use router %q: its route limit or rate limit is negative: %w", r.Name, ErrInvalidSet)
@@ -251,5 +253,11 @@ func validateRouter(r *wanted.Router) error {
 	return validateDiscardNextHops(r)
 }
 
-// portOf returns the TCP port of r, which defaults to 179 (RFC 4271 section 8).
-func portOf(r *wanted.Router) uint16 { return cmp.Or(r.Port, 179) }
+// PortOf returns the TCP port of r, which defaults to 179 (RFC 4271 section 8).
+func PortOf(r *wanted.Router) uint16 { return cmp.Or(r.Port, 179) }
+
+// IsInvalidHoldTime reports whether t cannot be a BGP hold time, which is a whole number of seconds
+// from 3 to 65535.
+func IsInvalidHoldTime(t time.Duration) bool {
+	return t < 3*time.Second || t > 65535*time.Second || t%time.Second != 0
+}

@@ -1,4 +1,4 @@
-package bgp
+package guard
 
 import (
 	"fmt"
@@ -9,25 +9,25 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
 
-// guardCheckFunc is the signature of guard.check. The self-test accepts it as a parameter, so that
+// CheckFunc is the signature of guard.check. The self-test accepts it as a parameter, so that
 // a test can verify that a broken guard is detected.
-type guardCheckFunc func(*guard, wanted.Kind, flowspec.Match, *upstreamRequest) *refusal
+type CheckFunc func(*Guard, wanted.Kind, flowspec.Match, *UpstreamRequest) *Refusal
 
-// selfTestGuard checks synthetic routes against guards built from documentation prefixes (RFC 5737,
+// SelfTest checks synthetic routes against guards built from documentation prefixes (RFC 5737,
 // RFC 3849). Each invalid route must be refused with the expected code. Each valid route must pass,
 // because a guard that refuses everything would otherwise pass the test.
-func selfTestGuard(check guardCheckFunc) error {
+func SelfTest(check CheckFunc) error {
 	p := netip.MustParsePrefix
 	protected := []netip.Prefix{p("203.0.113.64/31"), p("2001:db8:ffff::/64")}
-	g, err := newGuard([]netip.Prefix{p("203.0.113.0/24"), p("2001:db8::/32")}, protected, wanted.Lengths{}, selfTestServices()...)
+	g, err := New([]netip.Prefix{p("203.0.113.0/24"), p("2001:db8::/32")}, protected, wanted.Lengths{}, SelfTestServices()...)
 	if err != nil {
 		return err
 	}
-	wider, err := newGuard([]netip.Prefix{p("203.0.113.0/24"), p("2001:db8::/32")}, nil, wanted.Lengths{IPv4: 28, IPv6: 64})
+	wider, err := New([]netip.Prefix{p("203.0.113.0/24"), p("2001:db8::/32")}, nil, wanted.Lengths{IPv4: 28, IPv6: 64})
 	if err != nil {
 		return err
 	}
-	none, err := newGuard(nil, nil, wanted.Lengths{})
+	none, err := New(nil, nil, wanted.Lengths{})
 	if err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func matchOverlapsPrefixes(m flowspec.Match, space []netip.Prefix) bool { return
 // guardCase is a self-test case: a synthetic route and the refusal code expected from the guard. An
 // empty code means that the route must pass.
 type guardCase struct {
-	guard *guard
+	guard *Guard
 	kind  wanted.Kind
 	match flowspec.Match
 	want  wanted.RefusalCode
@@ -75,9 +75,9 @@ type guardCase struct {
 
 // verify runs the case through check and returns the resulting refusal code. It returns an error if
 // that is not the expected code.
-func (c guardCase) verify(check guardCheckFunc, req *upstreamRequest) (got wanted.RefusalCode, err error) {
+func (c guardCase) verify(check CheckFunc, req *UpstreamRequest) (got wanted.RefusalCode, err error) {
 	if r := check(c.guard, c.kind, c.match, req); r != nil {
-		got = r.code
+		got = r.Code
 	}
 	if got != c.want {
 		err = fmt.Errorf("wrong result for %q of route kind %d: refusal code %q, want %q: %w",
@@ -89,8 +89,8 @@ func (c guardCase) verify(check guardCheckFunc, req *upstreamRequest) (got wante
 // guardCases returns the self-test cases for FlowSpec and RTBH routes. It takes three guards: g has
 // official prefixes that contain protected links, the guard wider allows shorter RTBH prefixes, and
 // the guard none has no official prefixes.
-func guardCases(g, wider, none *guard) []guardCase {
-	dst := func(s string) flowspec.Match { return matchForDestination(netip.MustParsePrefix(s)) }
+func guardCases(g, wider, none *Guard) []guardCase {
+	dst := func(s string) flowspec.Match { return MatchForDestination(netip.MustParsePrefix(s)) }
 	offset := dst("2001:db8:1::/48")
 	offset.Components[0].Offset = 8
 	return []guardCase{
@@ -137,9 +137,9 @@ func guardCases(g, wider, none *guard) []guardCase {
 	}
 }
 
-// selfTestServices returns the upstream services for the self-test. The services "a", "a/ntp" and
+// SelfTestServices returns the upstream services for the self-test. The services "a", "a/ntp" and
 // "b" are valid. The others have unsuitable or conflicting tags, as their names indicate.
-func selfTestServices() []wanted.Service {
+func SelfTestServices() []wanted.Service {
 	both := []string{"edge1", "edge2"}
 	return []wanted.Service{
 		{Name: "a", Tag: community.Community{Form: community.Standard, ASN: 64500, Local: [2]uint32{1}}, Routers: both},
@@ -159,22 +159,22 @@ func selfTestServices() []wanted.Service {
 // upstreamGuardCase is a self-test case for an Upstream route at one router.
 type upstreamGuardCase struct {
 	guardCase
-	req *upstreamRequest
+	req *UpstreamRequest
 }
 
 // upstreamGuardCases returns the self-test cases for Upstream routes. The guard g knows the
-// upstreams of selfTestServices, and the guard none has no official prefixes.
-func upstreamGuardCases(g, none *guard) []upstreamGuardCase {
-	at := func(router string, names ...string) *upstreamRequest {
-		return &upstreamRequest{router: router, services: names, tags: serviceTags(selfTestServices(), names)}
+// upstreams of SelfTestServices, and the guard none has no official prefixes.
+func upstreamGuardCases(g, none *Guard) []upstreamGuardCase {
+	at := func(router string, names ...string) *UpstreamRequest {
+		return &UpstreamRequest{router: router, services: names, tags: serviceTags(SelfTestServices(), names)}
 	}
 	other := at("edge1", "a")
-	other.tags = serviceTags(selfTestServices(), []string{"a/ntp"})
+	other.tags = serviceTags(SelfTestServices(), []string{"a/ntp"})
 	more := at("edge2", "a")
-	more.tags = serviceTags(selfTestServices(), []string{"a", "b"})
+	more.tags = serviceTags(SelfTestServices(), []string{"a", "b"})
 	var out []upstreamGuardCase
-	add := func(guard *guard, dst string, ask *upstreamRequest, want wanted.RefusalCode) {
-		out = append(out, upstreamGuardCase{guardCase{guard, wanted.Upstream, matchForDestination(netip.MustParsePrefix(dst)), want}, ask})
+	add := func(guard *Guard, dst string, ask *UpstreamRequest, want wanted.RefusalCode) {
+		out = append(out, upstreamGuardCase{guardCase{guard, wanted.Upstream, MatchForDestination(netip.MustParsePrefix(dst)), want}, ask})
 	}
 	const host = "203.0.113.66/32"
 	add(g, host, at("edge1", "a"), "")

@@ -1,4 +1,4 @@
-package bgp
+package guard
 
 import (
 	"bytes"
@@ -29,7 +29,7 @@ func TestUnicastPrefixIsEncodedPerRFC4271(t *testing.T) {
 		if err != nil || !bytes.Equal(got, append([]byte{9}, c.want...)) {
 			t.Errorf("appendUnicast(09, %s) = %x, %v; want 09 followed by %x", p, got, err, c.want)
 		}
-		f := matchForDestination(p).Family
+		f := MatchForDestination(p).Family
 		if back, err := decodeUnicast(f, got[1:]); err != nil || back != p {
 			t.Errorf("decodeUnicast(%x) = %s, %v; want %s", got[1:], back, err, p)
 		}
@@ -67,28 +67,28 @@ func FuzzUnicastNLRI(f *testing.F) {
 func rtbhRoute(p netip.Prefix) wanted.Route {
 	return wanted.Route{
 		Kind: wanted.RTBH, Key: wanted.RTBHKey(p), NotAfter: 1 << 62, Groups: []string{"edge"},
-		Rule: flowspec.Rule{Match: matchForDestination(p)},
+		Rule: flowspec.Rule{Match: MatchForDestination(p)},
 	}
 }
 
-// TestCheckRouteRTBH checks the refusal code that checkRoute returns for valid and invalid RTBH
+// TestCheckRouteRTBH checks the refusal code that CheckRoute returns for valid and invalid RTBH
 // routes.
 func TestCheckRouteRTBH(t *testing.T) {
 	official, protected := prefixes("203.0.113.0/24", "2001:db8::/32"), prefixes("203.0.113.64/31", "2001:db8:ffff::/64")
 	// The guard hosts allows only host routes, which is the default. The guard wider allows
 	// prefixes up to /28 and /48.
-	hosts, err := newGuard(official, protected, wanted.Lengths{})
+	hosts, err := New(official, protected, wanted.Lengths{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	wider, err := newGuard(official, protected, wanted.Lengths{IPv4: 28, IPv6: 48})
+	wider, err := New(official, protected, wanted.Lengths{IPv4: 28, IPv6: 48})
 	if err != nil {
 		t.Fatal(err)
 	}
 	same := func(*wanted.Route) {}
 	for _, c := range []struct {
 		name   string
-		guard  *guard
+		guard  *Guard
 		prefix string
 		change func(*wanted.Route)
 		want   wanted.RefusalCode
@@ -134,16 +134,16 @@ func TestCheckRouteRTBH(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			r := rtbhRoute(netip.MustParsePrefix(c.prefix))
 			c.change(&r)
-			j := checkRoute(c.guard, &r)
+			j := CheckRoute(c.guard, &r)
 			var got wanted.RefusalCode
-			if j.refusal != nil {
-				got = j.refusal.code
-				if j.refusal.text == "" {
+			if j.Refusal != nil {
+				got = j.Refusal.Code
+				if j.Refusal.Text == "" {
 					t.Error("refusal text is empty, want an explanation")
 				}
 			}
 			if got != c.want {
-				t.Errorf("checkRoute: refusal code = %q, want %q (refusal %+v)", got, c.want, j.refusal)
+				t.Errorf("checkRoute: refusal code = %q, want %q (refusal %+v)", got, c.want, j.Refusal)
 			}
 		})
 	}
