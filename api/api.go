@@ -1,12 +1,13 @@
 // Package api implements the gRPC API of a tidegate node. It converts requests into commands for
 // the controller, and the controller's decisions into responses. It contains the services
-// (service_*.go), the mapping of errors to gRPC codes, forwarding to the leader, the collection of
-// status from all nodes, per-caller limits, and the gRPC server with its interceptors. Permissions
-// are defined by the role table of package auth, and decisions are made by package policy/decide.
+// (service_*.go), forwarding to the leader, the collection of status from all nodes, and the gRPC
+// server with its interceptors. Package apierror maps errors to gRPC codes, and the internal
+// packages hold the callers' limits, the customer's view and the delivery of rules. Permissions are
+// defined by the role table of package auth, and decisions are made by package policy/decide.
 //
 // A [Server] serves the API on top of a [Controller], and uses a [Dialer] to reach other nodes.
 // Package internal/node runs the Server. The REST gateway, the webhooks and the command line use
-// this package's error helpers, [DialOptions], [Invoke] and [Rehearsal].
+// [DialOptions], [Invoke] and [Rehearsal].
 //
 // Errors: Malformed input returns INVALID_ARGUMENT with a google.rpc.BadRequest, and one
 // tidegate.v1.FieldViolation detail per violation so that clients can point to the line of a file.
@@ -41,6 +42,8 @@ import (
 	"google.golang.org/grpc/health"
 
 	"github.com/tidegate/tidegate/api/auth"
+	"github.com/tidegate/tidegate/api/internal/delivery"
+	"github.com/tidegate/tidegate/api/internal/limit"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller"
@@ -58,20 +61,6 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
-)
-
-// These constants are the limits and defaults for requests and responses.
-const (
-	MaxMessage      = 8 << 20 // bytes per request message
-	MaxBatch        = 1000    // signals per batch
-	MaxReason       = 1000    // characters in a reason
-	MaxRequestID    = 128     // bytes in a request ID
-	MaxListed       = 10000   // items per list response
-	defaultPageSize = 1000
-	// maxResponseSize is the size in bytes of the largest response that tidegate's own clients
-	// accept; see DialOptions.
-	maxResponseSize      = 64 << 20
-	defaultStatusTimeout = time.Second
 )
 
 // Decider evaluates signals and operator commands. Report and Write work only on the leader, and
@@ -263,7 +252,7 @@ type Server struct {
 	health  *health.Server
 	metrics *metrics
 	inside  *auth.Inside
-	limiter *principalLimiter
+	limiter *limit.Limiter
 
 	// largeRequestSlots holds a semaphore of capacity 1 for each of the methods Plan and Apply,
 	// keyed by method name. A large request holds the semaphore of its method while it is
@@ -279,8 +268,8 @@ type Server struct {
 	drainOnce sync.Once
 	drained   chan struct{} // closed when all streams must end
 
-	lastContact    lastContact
-	receivers      receiverCache
+	lastContact    delivery.LastContact
+	receivers      delivery.ReceiverCache
 	speakers       speakerTracker
 	routerCounters *counters.Store
 	impactCache    *impactCache
@@ -346,7 +335,7 @@ func New(cfg Config, deps Deps) (*Server, error) {
 		customerLoadCache: newLoadCache[pb.GetLoadResponse](&deps),
 		lineCache:         newLoadCache[pb.ListLinesResponse](&deps),
 		metrics:           m,
-		limiter:           newPrincipalLimiter(cfg.Limits, deps.Elapsed),
+		limiter:           limit.New(cfg.Limits, deps.Elapsed),
 		drained:           make(chan struct{}),
 		impactCache:       &impactCache{limiter: analyzer.NewLimiter(deps.Now, deps.Logger), entries: map[string]cachedImpact{}},
 		collateralLimiter: analyzer.NewLimiter(deps.Now, deps.Logger),
@@ -372,7 +361,7 @@ func New(cfg Config, deps Deps) (*Server, error) {
 
 func (c Config) withDefaults() Config {
 	if c.StatusTimeout <= 0 {
-		c.StatusTimeout = defaultStatusTimeout
+		c.StatusTimeout = limit.DefaultStatusTimeout
 	}
 	if c.ListenEvery <= 0 {
 		c.ListenEvery = 2 * time.Second

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/config/manifest"
@@ -150,11 +151,11 @@ func TestForwardedCallIsNotForwardedAgain(t *testing.T) {
 	l.nodes["n3"].ctrl.SetBelievedLeader("n2")
 	client := pb.NewMitigationServiceClient(l.dial("n2", auth.Operator, "alice"))
 	_, err := client.WithdrawAll(t.Context(), &pb.WithdrawAllRequest{RequestId: "x", Reason: "y"})
-	if status.Code(err) != codes.Unavailable || api.ErrorReason(err) != api.ReasonNoLeader {
+	if status.Code(err) != codes.Unavailable || apierror.ErrorReason(err) != apierror.ReasonNoLeader {
 		t.Errorf("WithdrawAll() error = %v, want Unavailable with reason no_leader", err)
 	}
 	_, err = client.Preview(t.Context(), &pb.PreviewRequest{Start: &pb.StartRequest{Targets: []string{"203.0.113.77"}, Action: &pb.Action{Discard: true}}})
-	if status.Code(err) != codes.Unavailable || api.ErrorReason(err) != api.ReasonNoLeader {
+	if status.Code(err) != codes.Unavailable || apierror.ErrorReason(err) != apierror.ReasonNoLeader {
 		t.Errorf("Preview() error = %v, want Unavailable with reason no_leader", err)
 	}
 }
@@ -174,23 +175,23 @@ func TestControllerErrorsMapToStatusCodes(t *testing.T) {
 		want  string
 		code  codes.Code
 	}{
-		{"no leader", func() { l.fake.Lead("") }, "n1", api.ReasonNoLeader, codes.Unavailable},
-		{"outcome unknown", func() { l.fake.Lead("n1"); l.fake.Fail(fmt.Errorf("x: %w", controller.ErrOutcomeUnknown)) }, "n1", api.ReasonOutcomeUnknown, codes.Unavailable},
-		{"outcome unknown, forwarded", func() {}, "n2", api.ReasonOutcomeUnknown, codes.Unavailable},
-		{"stopped", func() { l.fake.Fail(controller.ErrStopped) }, "n1", api.ReasonStopped, codes.Unavailable},
-		{"overloaded", func() { l.fake.Fail(controller.ErrOverloaded) }, "n2", api.ReasonOverloaded, codes.Unavailable},
+		{"no leader", func() { l.fake.Lead("") }, "n1", apierror.ReasonNoLeader, codes.Unavailable},
+		{"outcome unknown", func() { l.fake.Lead("n1"); l.fake.Fail(fmt.Errorf("x: %w", controller.ErrOutcomeUnknown)) }, "n1", apierror.ReasonOutcomeUnknown, codes.Unavailable},
+		{"outcome unknown, forwarded", func() {}, "n2", apierror.ReasonOutcomeUnknown, codes.Unavailable},
+		{"stopped", func() { l.fake.Fail(controller.ErrStopped) }, "n1", apierror.ReasonStopped, codes.Unavailable},
+		{"overloaded", func() { l.fake.Fail(controller.ErrOverloaded) }, "n2", apierror.ReasonOverloaded, codes.Unavailable},
 		{"unknown", func() { l.fake.Fail(errors.New("secret-7: disk on fire")) }, "n1", "", codes.Internal},
 		{"unknown, forwarded", func() {}, "n2", "", codes.Internal},
 		{"a wrapped status of somebody else", func() { l.fake.Fail(fmt.Errorf("x: %w", status.Error(codes.NotFound, "secret-7"))) }, "n1", "", codes.Internal},
 		{"panic", func() { l.fake.Fail(nil); l.fake.Panic(true) }, "n1", "", codes.Internal},
-		{"leader gone", func() { l.fake.Panic(false); l.nodes["n1"].stop() }, "n2", api.ReasonNoLeader, codes.Unavailable},
+		{"leader gone", func() { l.fake.Panic(false); l.nodes["n1"].stop() }, "n2", apierror.ReasonNoLeader, codes.Unavailable},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			row.setup()
 			client := pb.NewMitigationServiceClient(l.dial(row.at, auth.Operator, "alice"))
 			_, err := client.WithdrawAll(t.Context(), &pb.WithdrawAllRequest{RequestId: row.name, Reason: "y"})
-			if status.Code(err) != row.code || api.ErrorReason(err) != row.want {
-				t.Errorf("WithdrawAll() error = %v with reason %q, want code %v with reason %q", err, api.ErrorReason(err), row.code, row.want)
+			if status.Code(err) != row.code || apierror.ErrorReason(err) != row.want {
+				t.Errorf("WithdrawAll() error = %v with reason %q, want code %v with reason %q", err, apierror.ErrorReason(err), row.code, row.want)
 			}
 			if strings.Contains(fmt.Sprint(err), "secret-7") {
 				t.Errorf("error = %v, want it not to contain the internal text secret-7", err)
@@ -310,7 +311,7 @@ func TestStreamEndsOnTooLongBatch(t *testing.T) {
 	if err := stream.Send(&pb.StreamSignalsRequest{Signals: long}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := stream.Recv(); status.Code(err) != codes.InvalidArgument || len(api.FieldViolations(err)) != 1 {
+	if _, err := stream.Recv(); status.Code(err) != codes.InvalidArgument || len(apierror.FieldViolations(err)) != 1 {
 		t.Errorf("StreamSignals with MaxBatch+1 signals: error = %v, want InvalidArgument with 1 violation", err)
 	}
 	if _, err := client.Report(t.Context(), &pb.ReportRequest{Signals: long}); status.Code(err) != codes.InvalidArgument {
@@ -489,8 +490,8 @@ func TestMassRemovalByPruneNeedsExplicitConsent(t *testing.T) {
 		t.Errorf("Plan() = %v, %v; want verdict REFUSED and removals_to_allow > 0", plan, err)
 	}
 	_, err = client.Apply(t.Context(), &pb.ApplyRequest{RequestId: "half", Reason: "oops", Documents: half, Prune: true})
-	if status.Code(err) != codes.FailedPrecondition || api.ErrorReason(err) != "removals_need_number" {
-		t.Errorf("Apply() error = %v, reason %q; want FailedPrecondition, removals_need_number", err, api.ErrorReason(err))
+	if status.Code(err) != codes.FailedPrecondition || apierror.ErrorReason(err) != "removals_need_number" {
+		t.Errorf("Apply() error = %v, reason %q; want FailedPrecondition, removals_need_number", err, apierror.ErrorReason(err))
 	}
 	var told *pb.Plan
 	for _, d := range status.Convert(err).Details() {

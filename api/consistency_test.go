@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/rest"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -53,7 +53,7 @@ func TestLinearizableReadsAreServedByLeader(t *testing.T) {
 	if err == nil {
 		_, err = w.Recv()
 	}
-	if api.ErrorReason(err) != api.ReasonStreamed {
-		t.Errorf("linearizable Watch() error = %v, want reason %s", err, api.ReasonStreamed)
+	if apierror.ErrorReason(err) != apierror.ReasonStreamed {
+		t.Errorf("linearizable Watch() error = %v, want reason %s", err, apierror.ReasonStreamed)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/testing/protocmp"
 
-	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -84,7 +84,7 @@ func TestUpstreamDocumentRoundTripAndValidation(t *testing.T) {
 		row.change(bad)
 		_, err := putDocument(t, l, row.name, document(bad))
 		var got []string
-		for _, f := range api.FieldViolations(err) {
+		for _, f := range apierror.FieldViolations(err) {
 			got = append(got, f.GetField()+": "+f.GetProblem())
 		}
 		if len(got) != 1 || !strings.HasPrefix(got[0], row.want) {

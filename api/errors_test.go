@@ -6,20 +6,20 @@ import (
 	"regexp"
 	"testing"
 
-	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
 // TestEveryReasonCodeIsExplainedOnce checks that `tidegate help reason-codes` has exactly one
-// explanation for each Reason constant of this package.
+// explanation for each Reason constant of package apierror.
 func TestEveryReasonCodeIsExplainedOnce(t *testing.T) {
 	explained := map[string]int{}
-	for _, r := range append(reason.All(), api.Reasons()...) {
+	for _, r := range append(reason.All(), apierror.Reasons()...) {
 		if explained[string(r.Code)]++; explained[string(r.Code)] > 1 || r.Meaning == "" {
 			t.Errorf("reason %s is listed twice or has an empty Meaning", r.Code)
 		}
 	}
-	files, err := filepath.Glob("*.go")
+	files, err := filepath.Glob("apierror/*.go")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,7 +36,7 @@ func TestEveryReasonCodeIsExplainedOnce(t *testing.T) {
 			}
 		}
 	}
-	if found < len(api.Reasons()) {
-		t.Errorf("found %d Reason constants in the source, want at least %d; check the regular expression", found, len(api.Reasons()))
+	if found < len(apierror.Reasons()) {
+		t.Errorf("found %d Reason constants in the source, want at least %d; check the regular expression", found, len(apierror.Reasons()))
 	}
 }

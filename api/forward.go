@@ -2,17 +2,28 @@ package api
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
 
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
+	"github.com/tidegate/tidegate/api/internal/limit"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
@@ -115,16 +126,16 @@ func (s *Server) forwardToLeader(ctx context.Context, to *controller.NotLeaderEr
 	defer watch.Wait()
 	defer end(nil)
 	watch.Go(func() { s.cancelOnLeaderChange(ctx, to.Leader.ID, formerLeaderGrace(method), end) })
-	err = Invoke(auth.Forward(ctx, caller), conn, method, req, resp, grpc.MaxCallRecvMsgSize(maxResponseSize))
+	err = Invoke(auth.Forward(ctx, caller), conn, method, req, resp, grpc.MaxCallRecvMsgSize(limit.MaxResponseSize))
 	s.metrics.forwards.WithLabelValues(status.Code(err).String()).Inc()
 	cause := context.Cause(ctx)
 	switch {
 	case err == nil:
 		return nil
-	case cause == errForwardTimeout, cause == errLeaderChanged, status.Code(err) == codes.Unavailable && ErrorReason(err) == "": //nolint:errorlint // The cause is an exact sentinel value.
+	case cause == errForwardTimeout, cause == errLeaderChanged, status.Code(err) == codes.Unavailable && apierror.ErrorReason(err) == "": //nolint:errorlint // The cause is an exact sentinel value.
 		// The error did not come from the leader, which is down or partitioned. It may or may not
 		// have processed the request.
-		return retryStatus(ReasonNoLeader, fmt.Sprintf("the leader %s cannot be reached from this node; send the same request again", to.Leader.ID)).Err()
+		return apierror.RetryStatus(apierror.ReasonNoLeader, fmt.Sprintf("the leader %s cannot be reached from this node; send the same request again", to.Leader.ID)).Err()
 	default:
 		return err
 	}
@@ -190,10 +201,10 @@ func newCommand(ctx context.Context, v *convert.Violations, w writeRequest) (con
 	if err != nil {
 		return controller.Command{}, err
 	}
-	if id := w.GetRequestId(); !v.RejectIfTooLong("request_id", id, MaxRequestID) {
-		v.ValidateText("request_id", id, MaxRequestID, "choose a new ID, such as a UUID, and reuse it only to retry the same request")
+	if id := w.GetRequestId(); !v.RejectIfTooLong("request_id", id, limit.MaxRequestID) {
+		v.ValidateText("request_id", id, limit.MaxRequestID, "choose a new ID, such as a UUID, and reuse it only to retry the same request")
 	}
-	v.ValidateText("reason", w.GetReason(), MaxReason, "give a reason for the audit log")
+	v.ValidateText("reason", w.GetReason(), limit.MaxReason, "give a reason for the audit log")
 	return controller.Command{By: c.Principal(), Reason: w.GetReason(), RequestID: policy.RequestID(w.GetRequestId())}, nil
 }
 
@@ -212,7 +223,7 @@ func (s *Server) submitRequest(ctx context.Context, v *convert.Violations, w wri
 	if err != nil {
 		return controller.Outcome{}, err
 	}
-	return out, refusalError(out.Decision)
+	return out, apierror.RefusalError(out.Decision)
 }
 
 // readInfo returns the metadata of a read from st: the log index, the node, and the age of the
@@ -243,4 +254,152 @@ func writeInfo(out controller.Outcome) *pb.WriteInfo {
 		info.Index = uint64(out.Index)
 	}
 	return info
+}
+
+// linearizable is the value of the auth.Consistency header that makes a call see every write
+// acknowledged before it. Without the header, a node serves reads from its local state, and reports
+// the index and age of that state.
+const linearizable = "linearizable"
+
+// wantsLinearizable reports whether the call in ctx requests linearizable consistency. It returns
+// an error if the consistency header has any other value.
+func wantsLinearizable(ctx context.Context) (bool, error) {
+	switch want := metadata.ValueFromIncomingContext(ctx, auth.Consistency); {
+	case len(want) == 0:
+		return false, nil
+	case len(want) == 1 && want[0] == linearizable:
+		return true, nil
+	}
+	v := &convert.Violations{}
+	v.Add(auth.Consistency, "it is not a valid consistency level", "write "+linearizable+", or omit it")
+	return false, v.Err()
+}
+
+// withConsistency wraps next so that a linearizable call of any method is served by a leader that
+// has just confirmed its leadership. A follower forwards the call. A partitioned leader returns an
+// error, because the other nodes may have committed writes in the meantime.
+func (s *Server) withConsistency(method string, next grpc.UnaryHandler) grpc.UnaryHandler {
+	return func(ctx context.Context, req any) (any, error) {
+		asked, err := wantsLinearizable(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if !asked {
+			return next(ctx, req)
+		}
+		var follower *controller.NotLeaderError
+		if err = s.ctrl.Barrier(ctx); err == nil {
+			return next(ctx, req)
+		} else if !errors.As(err, &follower) {
+			return nil, err
+		}
+		out, err := newResponseFor(method)
+		if err != nil {
+			return nil, err
+		}
+		if err := s.forwardToLeader(ctx, follower, method, req, out); err != nil {
+			return nil, err
+		}
+		return out, nil
+	}
+}
+
+// newResponseFor returns an empty response message for a full gRPC method name.
+func newResponseFor(method string) (proto.Message, error) {
+	service, name, err := splitMethod(method)
+	if err != nil {
+		return nil, err
+	}
+	d, err := protoregistry.GlobalFiles.FindDescriptorByName(service)
+	if err != nil {
+		return nil, fmt.Errorf("cannot find the service of %q: %w", method, err)
+	}
+	sd, ok := d.(protoreflect.ServiceDescriptor)
+	if !ok || sd.Methods().ByName(name) == nil {
+		return nil, fmt.Errorf("cannot find the method %q", method)
+	}
+	t, err := protoregistry.GlobalTypes.FindMessageByName(sd.Methods().ByName(name).Output().FullName())
+	if err != nil {
+		return nil, fmt.Errorf("cannot create a response message for %q: %w", method, err)
+	}
+	return t.New().Interface(), nil
+}
+
+func splitMethod(method string) (service protoreflect.FullName, name protoreflect.Name, err error) {
+	full := protoreflect.FullName(strings.ReplaceAll(strings.TrimPrefix(method, "/"), "/", "."))
+	if !full.IsValid() {
+		return "", "", fmt.Errorf("invalid method name %q", method)
+	}
+	return full.Parent(), full.Name(), nil
+}
+
+// DialOptions returns the gRPC options for a client of the API: TLS with cfg (see auth.ClientTLS),
+// responses of up to 64 MiB, a keepalive interval that the server permits, and fast
+// reconnection.
+func DialOptions(cfg *tls.Config) []grpc.DialOption { return dialOptions(auth.Renewing(cfg.Clone)) }
+
+func dialOptions(creds credentials.TransportCredentials) []grpc.DialOption {
+	return []grpc.DialOption{
+		grpc.WithTransportCredentials(creds),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(limit.MaxResponseSize)),
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 15 * time.Second, Timeout: 5 * time.Second}),
+		grpc.WithConnectParams(grpc.ConnectParams{
+			Backoff:           backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 2 * time.Second},
+			MinConnectTimeout: 3 * time.Second,
+		}),
+		grpc.WithUserAgent(fmt.Sprintf("tidegate/level%d", controller.LevelMax)),
+	}
+}
+
+// Dialer maintains one gRPC connection per cluster member, which it creates on first use. It is
+// safe for concurrent use.
+type Dialer struct {
+	config  func() *tls.Config
+	cluster string
+
+	// mu guards conns and closed.
+	mu     sync.Mutex
+	conns  map[controller.Member]*grpc.ClientConn
+	closed bool
+}
+
+// NewDialer returns a Dialer that calls the function config for each new connection. That function
+// must return the client side of auth.MemberTLS, with this member's certificate, as
+// (*auth.Keys).Client does.
+func NewDialer(config func() *tls.Config, cluster string) *Dialer {
+	return &Dialer{config: config, cluster: cluster, conns: make(map[controller.Member]*grpc.ClientConn)}
+}
+
+// Dial returns the connection to m at its APIAddress, without waiting until the connection is
+// established. The server must present the member certificate for m.ID.
+func (d *Dialer) Dial(m controller.Member) (grpc.ClientConnInterface, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.closed {
+		return nil, errors.New("cannot dial: the dialer is closed")
+	}
+	if c, ok := d.conns[m]; ok {
+		return c, nil
+	}
+	creds := auth.Renewing(func() *tls.Config { return auth.ForMember(d.config(), d.cluster, m.ID) })
+	// Containers inherit proxy variables that are meant for the Internet.
+	c, err := grpc.NewClient("passthrough:///"+m.APIAddress, append(dialOptions(creds), grpc.WithNoProxy())...)
+	if err != nil {
+		return nil, fmt.Errorf("cannot dial member %q at %q: %w", m.ID, m.APIAddress, err)
+	}
+	d.conns[m] = c
+	return c, nil
+}
+
+// Close closes all connections. Later calls to Dial fail.
+func (d *Dialer) Close() error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.closed = true
+	var errs []error
+	for _, c := range d.conns {
+		errs = append(errs, c.Close())
+	}
+	d.conns = nil
+	return errors.Join(errs...)
 }

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/testing/apitest"
@@ -67,8 +68,8 @@ func TestForwardedCallToHungLeaderFails(t *testing.T) {
 				time.AfterFunc(2*time.Second, func() { cluster.Lead(row.leads) })
 				leader, _, known := s.ctrl.Leader()
 				err = s.forwardToLeader(ctx, &controller.NotLeaderError{Leader: leader, Known: known}, row.method, row.req, &pb.ApplyResponse{})
-				if took := time.Since(start); ErrorReason(err) != ReasonNoLeader || took < row.within/2 || took > row.within {
-					t.Errorf("forwardToLeader() = %v after %s, want reason %s after %s to %s", err, took, ReasonNoLeader, row.within/2, row.within)
+				if took := time.Since(start); apierror.ErrorReason(err) != apierror.ReasonNoLeader || took < row.within/2 || took > row.within {
+					t.Errorf("forwardToLeader() = %v after %s, want reason %s after %s to %s", err, took, apierror.ReasonNoLeader, row.within/2, row.within)
 				}
 			})
 		})

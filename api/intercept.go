@@ -13,7 +13,10 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
+	"github.com/tidegate/tidegate/api/internal/limit"
+	"github.com/tidegate/tidegate/api/internal/scope"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -34,7 +37,7 @@ func (s *Server) UnaryInterceptor(ctx context.Context, req any, info *grpc.Unary
 	if err == nil {
 		err = s.rateLimitUnlessAdmitted(ctx, caller)
 	}
-	if err == nil && exceedsDecodeLimit(req) {
+	if err == nil && limit.ExceedsDecodeLimit(req) {
 		err = decodeLimitError()
 	}
 	if err == nil {
@@ -49,7 +52,7 @@ func (s *Server) UnaryInterceptor(ctx context.Context, req any, info *grpc.Unary
 	}
 	if err == nil {
 		var release func()
-		if release, err = s.limiter.acquireListSlot(ctx, caller, info.FullMethod); err == nil {
+		if release, err = s.limiter.AcquireListSlot(ctx, caller, info.FullMethod); err == nil {
 			defer release()
 		}
 	}
@@ -60,7 +63,7 @@ func (s *Server) UnaryInterceptor(ctx context.Context, req any, info *grpc.Unary
 		resp, err = s.scopeResponse(caller, resp)
 	}
 	if err == nil {
-		resp, err = s.limiter.reserveResponseMemory(ctx, caller, resp)
+		resp, err = s.limiter.ReserveResponseMemory(ctx, caller, resp)
 	}
 	st := s.finishCall(ctx, info.FullMethod, caller, err)
 	if !delegated.Load() {
@@ -72,7 +75,7 @@ func (s *Server) UnaryInterceptor(ctx context.Context, req any, info *grpc.Unary
 		s.logWrite(ctx, info.FullMethod, caller, w, st, took)
 	}
 	if st.Code() != codes.OK {
-		return nil, errorForCaller(caller, st)
+		return nil, scope.ErrorForCaller(caller, st)
 	}
 	return resp, nil
 }
@@ -83,7 +86,7 @@ func (s *Server) authorize(ctx context.Context, method string) (auth.Caller, err
 	caller, err := s.auth.Authorize(ctx, method)
 	isStatus := method == pb.ClusterService_Status_FullMethodName || method == healthpb.Health_Check_FullMethodName
 	if err == nil && s.ctrl.Restoring() && caller.Role != auth.Member && !isStatus {
-		err = retryStatus(ReasonNoLeader, "this node was restored, and serves once all members run; see tidegate cluster status").Err()
+		err = apierror.RetryStatus(apierror.ReasonNoLeader, "this node was restored, and serves once all members run; see tidegate cluster status").Err()
 	}
 	return caller, err
 }
@@ -106,14 +109,14 @@ func (s *Server) StreamInterceptor(srv any, ss grpc.ServerStream, info *grpc.Str
 	asked, bad := wantsLinearizable(ss.Context())
 	hasConsistencyHeader := asked || bad != nil
 	if err == nil && hasConsistencyHeader && !isMultipartMethod(info.FullMethod) {
-		err = WithReason(codes.InvalidArgument, ReasonStreamed, "streams do not support consistent reads: omit "+auth.Consistency).Err()
+		err = apierror.WithReason(codes.InvalidArgument, apierror.ReasonStreamed, "streams do not support consistent reads: omit "+auth.Consistency).Err()
 	}
 	if err == nil {
 		err = s.rateLimitUnlessAdmitted(ss.Context(), caller)
 	}
 	if err == nil {
 		var closed func()
-		if closed, err = s.limiter.admitStream(caller); err == nil {
+		if closed, err = s.limiter.AdmitStream(caller); err == nil {
 			defer closed()
 		}
 	}
@@ -127,7 +130,7 @@ func (s *Server) StreamInterceptor(srv any, ss grpc.ServerStream, info *grpc.Str
 	if !delegated.Load() {
 		s.countIfRefused(caller, st)
 	}
-	return errorForCaller(caller, st)
+	return scope.ErrorForCaller(caller, st)
 }
 
 // runStreamHandler calls next with a context that is cancelled when the server drains or the
@@ -199,7 +202,7 @@ func (c *callStream) Context() context.Context { return c.ctx }
 // RecvMsg receives a message, and returns an error if decoding it would exceed the memory limit.
 func (c *callStream) RecvMsg(m any) error {
 	err := c.ServerStream.RecvMsg(m)
-	if err == nil && exceedsDecodeLimit(m) {
+	if err == nil && limit.ExceedsDecodeLimit(m) {
 		return decodeLimitError()
 	}
 	return err
@@ -215,7 +218,7 @@ func (s *Server) reportPanic(ctx context.Context, method string, p any) error {
 // finishCall converts err into a gRPC status and counts the call in the metrics. It logs
 // unrecognised errors, whose text the client does not receive.
 func (s *Server) finishCall(ctx context.Context, method string, caller auth.Caller, err error) *status.Status {
-	st, known := statusOf(err)
+	st, known := apierror.StatusOf(err)
 	if !known {
 		s.log.ErrorContext(ctx, "call failed", slog.String("method", methodLabel(method)), slog.String("by", caller.String()), slog.Any("error", err))
 	}
@@ -239,7 +242,7 @@ func (s *Server) logWrite(ctx context.Context, method string, c auth.Caller, w w
 	}
 	if st.Code() != codes.InvalidArgument {
 		// In a malformed request, the request ID may not have been validated.
-		attrs = append(attrs, slog.String("request_id", truncate(w.GetRequestId(), MaxRequestID)))
+		attrs = append(attrs, slog.String("request_id", truncate(w.GetRequestId(), limit.MaxRequestID)))
 	}
 	if c.Via != "" {
 		attrs = append(attrs, slog.String("via", c.Via))
@@ -254,7 +257,7 @@ func (s *Server) logWrite(ctx context.Context, method string, c auth.Caller, w w
 // only the first five field names, because the full message also names documents.
 func errorLogAttr(st *status.Status) slog.Attr {
 	var fields []string
-	for _, f := range FieldViolations(st.Err()) {
+	for _, f := range apierror.FieldViolations(st.Err()) {
 		fields = append(fields, f.GetField())
 		if len(fields) == 5 {
 			break

@@ -7,6 +7,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tidegate/tidegate/api/internal/limit"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/config/manifest"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -14,10 +15,10 @@ import (
 
 // These are the errors for an apply request that exceeds a size limit.
 var (
-	ErrApplyTooLong      = applySizeLimitError(MaxParts, "uncompressed")
+	ErrApplyTooLong      = applySizeLimitError(limit.MaxParts, "uncompressed")
 	errCompressedTooLong = applySizeLimitError(controller.MaxEntry, "compressed")
 	errApplyMemoryLimit  = fmt.Errorf("these documents exceed the memory limit of one request (%d MiB, or %d MiB for an administrator); "+
-		"apply them in several steps, without --prune", maxPartsWeight>>20, maxPartsWeightAdmin>>20)
+		"apply them in several steps, without --prune", limit.MaxPartsWeight>>20, limit.MaxPartsWeightAdmin>>20)
 )
 
 func applySizeLimitError(most int, how string) error {
@@ -46,10 +47,10 @@ func NewApplySize() *ApplySize {
 // Add counts the contents of a file, and returns an error if the total exceeds a limit.
 func (s *ApplySize) Add(b []byte) error {
 	s.uncompressed += len(b)
-	if s.uncompressed <= MaxParts {
+	if s.uncompressed <= limit.MaxParts {
 		_, _ = s.compressor.Write(b) // Writes to a byteCounter cannot fail.
 	}
-	return s.checkLimits(maxPartsWeightAdmin)
+	return s.checkLimits(limit.MaxPartsWeightAdmin)
 }
 
 // addPart adds one message of a multipart request to the size totals. It starts compressing only
@@ -57,7 +58,7 @@ func (s *ApplySize) Add(b []byte) error {
 func (s *ApplySize) addPart(part proto.Message) error {
 	b, err := proto.Marshal(part)
 	s.uncompressed += len(b)
-	s.weight += estimateDecodedSize(b, part.ProtoReflect().Descriptor(), maxNesting)
+	s.weight += limit.EstimateDecodedSize(b, part.ProtoReflect().Descriptor(), limit.MaxNesting)
 	s.pending = append(s.pending, b...)
 	if s.uncompressed > controller.MaxEntry {
 		s.compressPending()
@@ -74,7 +75,7 @@ func (s *ApplySize) compressPending() {
 // decoded size exceeds its limit. The limit on the decoded size is mostWeight bytes.
 func (s *ApplySize) checkLimits(mostWeight int) error {
 	switch {
-	case s.uncompressed > MaxParts:
+	case s.uncompressed > limit.MaxParts:
 		return ErrApplyTooLong
 	case s.compressed > controller.MaxEntry:
 		return errCompressedTooLong
@@ -109,7 +110,7 @@ func (s *ApplySize) Estimate(sample manifest.Sample) error {
 		weight:       int(margin * float64(request.weight) / sample.Share),
 		compressed:   byteCounter(margin * float64(request.compressed) / float64(text.compressed) * float64(s.compressed)),
 	}
-	if err := whole.checkLimits(maxPartsWeightAdmin); err != nil {
+	if err := whole.checkLimits(limit.MaxPartsWeightAdmin); err != nil {
 		return fmt.Errorf("estimated from a sample, %w", err)
 	}
 	return nil

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -28,7 +28,7 @@ func TestViolationListIsTruncatedAndCounted(t *testing.T) {
 		{Document: &pb.Document_Customer{Customer: customer}},
 	}})
 	// The message states the first of the 5000 violations and counts the other 4999.
-	if n := len(api.FieldViolations(err)); status.Code(err) != codes.InvalidArgument || n != 100 || !strings.Contains(err.Error(), "(and 4999 more)") {
+	if n := len(apierror.FieldViolations(err)); status.Code(err) != codes.InvalidArgument || n != 100 || !strings.Contains(err.Error(), "(and 4999 more)") {
 		t.Errorf("Apply() returned %d violations and error %.300v, want 100 and InvalidArgument with \"(and 4999 more)\"", n, err)
 	}
 }

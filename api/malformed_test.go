@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -95,13 +95,13 @@ func TestStartRejectsInvalidRequests(t *testing.T) {
 				_, err := pb.NewMitigationServiceClient(l.dial(at, auth.Operator, "alice")).Start(t.Context(), req)
 				// A violation has the form "field: problem; fix". Any other value is a reason code.
 				if strings.Contains(row.want, "; ") {
-					if got := strings.Join(violationLines(api.FieldViolations(err)), "\n"); status.Code(err) != codes.InvalidArgument || got != row.want {
+					if got := strings.Join(violationLines(apierror.FieldViolations(err)), "\n"); status.Code(err) != codes.InvalidArgument || got != row.want {
 						t.Errorf("Start() error = %v with violations:\n%s\nwant InvalidArgument with:\n%s", err, got, row.want)
 					}
 					return
 				}
-				if status.Code(err) != codes.FailedPrecondition || api.ErrorReason(err) != row.want || len(status.Convert(err).Message()) < 20 {
-					t.Errorf("Start() error = %v, reason %q; want FailedPrecondition, reason %q and a message of at least 20 bytes", err, api.ErrorReason(err), row.want)
+				if status.Code(err) != codes.FailedPrecondition || apierror.ErrorReason(err) != row.want || len(status.Convert(err).Message()) < 20 {
+					t.Errorf("Start() error = %v, reason %q; want FailedPrecondition, reason %q and a message of at least 20 bytes", err, apierror.ErrorReason(err), row.want)
 				}
 			})
 		}
@@ -112,7 +112,7 @@ func TestStartRejectsInvalidRequests(t *testing.T) {
 		req := good()
 		req.Action = &pb.Action{Rate: rate}
 		_, err := pb.NewMitigationServiceClient(l.dial("n1", auth.Operator, "alice")).Start(t.Context(), req)
-		if list := api.FieldViolations(err); status.Code(err) != codes.InvalidArgument || len(list) != 1 || list[0].GetField() != "action.rate" {
+		if list := apierror.FieldViolations(err); status.Code(err) != codes.InvalidArgument || len(list) != 1 || list[0].GetField() != "action.rate" {
 			t.Errorf("Start(rate %q) error = %v, want InvalidArgument with one violation of action.rate", rate, err)
 		}
 	}
@@ -226,7 +226,7 @@ func TestAllDocumentViolationsAreReported(t *testing.T) {
 	} {
 		err := call()
 		var got []string
-		for _, f := range api.FieldViolations(err) {
+		for _, f := range apierror.FieldViolations(err) {
 			got = append(got, f.GetDocument()+" "+f.GetField())
 			if f.GetProblem() == "" || f.GetFix() == "" {
 				t.Errorf("violation = %v, want both a problem and a fix", f)

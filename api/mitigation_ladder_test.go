@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -162,7 +162,7 @@ func TestEscalationViolationsNameEachStep(t *testing.T) {
 	// The third step has no action and a negative delay.
 	bad.Ladder = append(bad.Ladder, &pb.Step{After: durationpb.New(-time.Second)})
 	var fields []string
-	for _, f := range api.FieldViolations(putPolicy(t, l, "bad", bad)) {
+	for _, f := range apierror.FieldViolations(putPolicy(t, l, "bad", bad)) {
 		fields = append(fields, f.GetField())
 	}
 	if diff := cmp.Diff([]string{"ladder[1].action.rate", "ladder[2].action", "ladder[2].after"}, fields); diff != "" {

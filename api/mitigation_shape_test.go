@@ -9,7 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/protobuf/testing/protocmp"
 
-	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -89,7 +89,7 @@ func TestServiceAndDetectorDocumentsRoundTrip(t *testing.T) {
 	bad.GetCustomer().Services = []*pb.Service{{Protocol: "tpc", Ports: []string{"80-70"}, Prefixes: []string{"203.0.113.1/24"}}}
 	_, err = putDocument(t, l, "bad", bad)
 	var fields []string
-	for _, f := range api.FieldViolations(err) {
+	for _, f := range apierror.FieldViolations(err) {
 		fields = append(fields, f.GetField())
 	}
 	if diff := cmp.Diff([]string{"services[0].protocol", "services[0].ports[0]", "services[0].prefixes[0]"}, fields); diff != "" {

@@ -8,8 +8,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
+	"github.com/tidegate/tidegate/api/internal/limit"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -23,11 +25,11 @@ const (
 	maxPageBytes = 1 << 20
 )
 
-// pageSize returns the requested page size capped at MaxPage, or defaultPageSize if the requested
+// pageSize returns the requested page size capped at MaxPage, or DefaultPageSize if the requested
 // size is 0.
 func pageSize(asked uint32) int {
 	if asked == 0 {
-		return defaultPageSize
+		return limit.DefaultPageSize
 	}
 	return min(int(asked), MaxPage)
 }
@@ -35,8 +37,8 @@ func pageSize(asked uint32) int {
 // responseTooLargeError returns the error for a response that does not fit into one message. The
 // code is FailedPrecondition, because retrying the same request cannot succeed.
 func responseTooLargeError(what, how string) error {
-	return WithReason(codes.FailedPrecondition, ReasonAnswerTooLarge,
-		fmt.Sprintf("%s do not fit into one response of %d MiB: retry with %s", what, maxResponseSize>>20, how)).Err()
+	return apierror.WithReason(codes.FailedPrecondition, apierror.ReasonAnswerTooLarge,
+		fmt.Sprintf("%s do not fit into one response of %d MiB: retry with %s", what, limit.MaxResponseSize>>20, how)).Err()
 }
 
 // ListDocuments returns the documents of one kind, or of all kinds. It paginates only if the
@@ -87,7 +89,7 @@ func (s *inventoryService) ListDocuments(ctx context.Context, req *pb.ListDocume
 			}
 			one := convert.DocumentProto(d)
 			octets += proto.Size(one)
-			if octets > maxResponseSize {
+			if octets > limit.MaxResponseSize {
 				return nil, responseTooLargeError(format.Plural(st.CustomerCount(), "customer")+" and the other documents", "page_size, or for one kind")
 			}
 			out.Documents, last = append(out.Documents, one), ref

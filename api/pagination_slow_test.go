@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -26,8 +26,8 @@ func TestResponsesAreBoundedInLargeCluster(t *testing.T) {
 		t.Errorf("Status(): got %d bytes, %d rules, error %v; want at most 2000 bytes and 20000 rules", proto.Size(st), st.GetRules(), err)
 	}
 	refused := heapPeak(func() {
-		if _, err := rules.ListRules(t.Context(), &pb.ListRulesRequest{}); api.ErrorReason(err) != api.ReasonAnswerTooLarge {
-			t.Errorf("unpaged ListRules() error = %v, want reason %s", err, api.ReasonAnswerTooLarge)
+		if _, err := rules.ListRules(t.Context(), &pb.ListRulesRequest{}); apierror.ErrorReason(err) != apierror.ReasonAnswerTooLarge {
+			t.Errorf("unpaged ListRules() error = %v, want reason %s", err, apierror.ReasonAnswerTooLarge)
 		}
 	})
 	if refused > 100<<20 {
@@ -43,7 +43,7 @@ func TestResponsesAreBoundedInLargeCluster(t *testing.T) {
 		for range calls {
 			all.Go(func() {
 				_, err := mitigations.List(t.Context(), &pb.ListRequest{Limit: 10_000})
-				if err != nil && api.ErrorReason(err) != api.ReasonRateLimited {
+				if err != nil && apierror.ErrorReason(err) != apierror.ReasonRateLimited {
 					t.Errorf("concurrent List() error = %v, want nil or reason rate_limited", err)
 				}
 			})

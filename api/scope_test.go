@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -57,7 +57,7 @@ func customerCalls() []customerCall {
 		{method: pb.MitigationService_Preview_FullMethodName, req: &pb.PreviewRequest{Start: start("", "203.0.113.130")}, has: []string{"REFUSED", notYours}},
 		{method: pb.MitigationService_Start_FullMethodName, req: start("c1", "203.0.113.40"), has: []string{`by:"customer/uni-a/bob"`, `reason:"mine"`}},
 		{method: pb.MitigationService_Start_FullMethodName, req: start("c2", "203.0.113.130"), code: codes.FailedPrecondition, reason: notYours},
-		{method: pb.MitigationService_Start_FullMethodName, req: start("c3", "203.0.113.5"), code: codes.FailedPrecondition, reason: api.ReasonAskOperator},
+		{method: pb.MitigationService_Start_FullMethodName, req: start("c3", "203.0.113.5"), code: codes.FailedPrecondition, reason: apierror.ReasonAskOperator},
 		// The fake cluster detects repeats by request ID alone.
 		{method: pb.MitigationService_Start_FullMethodName, req: start("start-203.0.113.9", "203.0.113.41"), has: []string{"M"}},
 		{method: pb.MitigationService_Extend_FullMethodName, req: &pb.ExtendRequest{RequestId: "c4", Reason: "mine", Id: "M3", Lifetime: durationpb.New(time.Hour)}, has: []string{`id:"M3"`}},
@@ -71,7 +71,7 @@ func customerCalls() []customerCall {
 		{method: pb.TrafficService_GetAttack_FullMethodName, req: &pb.GetAttackRequest{Target: "0.0.0.0/0", Customer: "lab-b"}, code: codes.NotFound, reason: notYours},
 		{method: pb.IncidentService_ListIncidents_FullMethodName, req: &pb.ListIncidentsRequest{Customer: "lab-b"}, code: codes.NotFound, reason: notYours},
 		{method: pb.IncidentService_ListIncidents_FullMethodName, req: &pb.ListIncidentsRequest{}, has: []string{"read:"}},
-		{method: pb.IncidentService_GetIncident_FullMethodName, req: &pb.GetIncidentRequest{Id: "I20200101-000000-00000000"}, code: codes.NotFound, reason: api.ReasonNotFound},
+		{method: pb.IncidentService_GetIncident_FullMethodName, req: &pb.GetIncidentRequest{Id: "I20200101-000000-00000000"}, code: codes.NotFound, reason: apierror.ReasonNotFound},
 		{method: pb.IncidentService_GetIncident_FullMethodName, req: &pb.GetIncidentRequest{Customer: "lab-b"}, code: codes.NotFound, reason: notYours},
 		{method: pb.TrafficService_GetTraffic_FullMethodName, req: &pb.GetTrafficRequest{}, has: []string{"step:"}},
 		{method: pb.TrafficService_GetTraffic_FullMethodName, req: &pb.GetTrafficRequest{Customer: "lab-b"}, code: codes.NotFound, reason: notYours},
@@ -172,8 +172,8 @@ func TestCustomerSeesOnlyOwnDataInEveryRPC(t *testing.T) {
 		rows[row.method]++
 		t.Run(fmt.Sprintf("%d%s", i, row.method), func(t *testing.T) {
 			got, err := row.call(t, bob)
-			if status.Code(err) != row.code || row.reason != "" && row.code != codes.OK && api.ErrorReason(err) != row.reason {
-				t.Fatalf("%s as a customer: code %v with reason %q (error %v), want code %v with reason %q", row.method, status.Code(err), api.ErrorReason(err), err, row.code, row.reason)
+			if status.Code(err) != row.code || row.reason != "" && row.code != codes.OK && apierror.ErrorReason(err) != row.reason {
+				t.Fatalf("%s as a customer: code %v with reason %q (error %v), want code %v with reason %q", row.method, status.Code(err), apierror.ErrorReason(err), err, row.code, row.reason)
 			}
 			if err != nil {
 				got = protoText(status.Convert(err).Proto())
@@ -266,7 +266,7 @@ func TestCustomerCannotProbeForLinkAddresses(t *testing.T) {
 	if ask(alice, link) == ask(alice, beside) {
 		t.Fatal("an operator gets the same verdict on and near the link, so the test proves nothing")
 	}
-	if on, near := ask(bob, link), ask(bob, beside); on != near || !strings.Contains(on, api.ReasonAskOperator) {
+	if on, near := ask(bob, link), ask(bob, beside); on != near || !strings.Contains(on, apierror.ReasonAskOperator) {
 		t.Errorf("verdict on the link: %s\nnear it: %s\nwant both equal, with reason ask_operator", on, near)
 	}
 	if on, near := ask(bob, far+"; src "+link), ask(bob, far+"; src "+beside); on != near || !strings.Contains(on, "REFUSED") {
@@ -278,7 +278,7 @@ func TestCustomerCannotProbeForLinkAddresses(t *testing.T) {
 	_, err := pb.NewMitigationServiceClient(bob).Start(t.Context(), &pb.StartRequest{
 		RequestId: "near", Reason: "r", Targets: []string{"203.0.113.9"}, Match: "src " + beside, Action: &pb.Action{Discard: true},
 	})
-	if api.ErrorReason(err) != api.ReasonAskOperator {
+	if apierror.ErrorReason(err) != apierror.ReasonAskOperator {
 		t.Errorf("Start() with a source near the link: error = %v, want reason ask_operator", err)
 	}
 }

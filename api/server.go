@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/reflection"
 
 	"github.com/tidegate/tidegate/api/auth"
+	"github.com/tidegate/tidegate/api/internal/limit"
 	"github.com/tidegate/tidegate/internal/incident/replication"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -113,10 +114,10 @@ const maxConns = 2048
 func (s *Server) Options() []grpc.ServerOption {
 	return []grpc.ServerOption{
 		grpc.InTapHandle(s.admitCall),
-		grpc.ForceServerCodecV2(newCodec()),
+		grpc.ForceServerCodecV2(limit.NewCodec()),
 		grpc.ChainUnaryInterceptor(s.UnaryInterceptor),
 		grpc.ChainStreamInterceptor(s.StreamInterceptor),
-		grpc.MaxRecvMsgSize(MaxMessage),
+		grpc.MaxRecvMsgSize(limit.MaxMessage),
 		grpc.StaticStreamWindowSize(streamWindow),
 		grpc.StaticConnWindowSize(connWindow),
 		grpc.MaxConcurrentStreams(s.cfg.MaxStreams),
@@ -168,7 +169,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener, cfg *tls.Config) err
 	defer func() {
 		stop()
 		loops.Wait()
-		s.receivers.refreshes.Wait()
+		s.receivers.Refreshes.Wait()
 	}()
 	var err error
 	select {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/display"
@@ -61,7 +62,7 @@ func mitigationApprovalProto(m *policy.Mitigation) *pb.Approval {
 	}
 	if m.Awaits.Kind == policy.AskStart {
 		// The web pages of every version parse this format; see desk/stored_text.go.
-		out.What = m.Action.String() + " for " + strings.Join(convert.PrefixText(m.Targets[:min(len(m.Targets), maxListedNames)]), ", ") + ": " + out.GetWhat()
+		out.What = m.Action.String() + " for " + strings.Join(convert.PrefixText(m.Targets[:min(len(m.Targets), apierror.MaxListedNames)]), ", ") + ": " + out.GetWhat()
 		out.Reason = display.RoundRatesUnlessQuoted(string(m.By), m.Reason.Text)
 	}
 	return out
@@ -88,7 +89,7 @@ func (s *approvalService) GetApproval(ctx context.Context, req *pb.GetApprovalRe
 			return nil, err
 		}
 		if d.Verdict.Reason.Code == reason.UnknownApproval {
-			return nil, refusalError(d)
+			return nil, apierror.RefusalError(d)
 		}
 		st := s.ctrl.State()
 		out := &pb.GetApprovalResponse{Verdict: verdictWithCautions(st, d), Plan: convert.PlanProto(d.Plan), Read: s.readInfoAt(st, index)}
@@ -129,7 +130,7 @@ func (s *approvalService) submitDecision(ctx context.Context, w writeRequest, re
 	if err != nil {
 		return out, err
 	}
-	return out, refusalError(out.Decision)
+	return out, apierror.RefusalError(out.Decision)
 }
 
 // affectedMitigation returns the mitigation that the verdict in out names, or nil if it names none.

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -82,7 +82,7 @@ func TestStartAboveThresholdWaitsForApproval(t *testing.T) {
 	}
 	// An unknown approval is not found.
 	own := pb.NewApprovalServiceClient(l.dial("n2", auth.Admin, "alice"))
-	if _, err := own.Approve(t.Context(), &pb.ApproveRequest{RequestId: "x", Reason: "r", Id: "M9"}); status.Code(err) != codes.NotFound || api.ErrorReason(err) != string(reason.UnknownApproval) {
+	if _, err := own.Approve(t.Context(), &pb.ApproveRequest{RequestId: "x", Reason: "r", Id: "M9"}); status.Code(err) != codes.NotFound || apierror.ErrorReason(err) != string(reason.UnknownApproval) {
 		t.Errorf("Approve(M9) error = %v, want NotFound with reason %s", err, reason.UnknownApproval)
 	}
 	approved, err := a.Approve(t.Context(), &pb.ApproveRequest{RequestId: "y", Reason: "seen", Id: "M1"})
@@ -94,7 +94,7 @@ func TestStartAboveThresholdWaitsForApproval(t *testing.T) {
 	if err != nil || !again.GetWrite().GetRepeatedRequest() {
 		t.Errorf("Approve(M1) with the same request ID = %v, %v; want repeated_request", again, err)
 	}
-	if _, err := a.Approve(t.Context(), &pb.ApproveRequest{RequestId: "z", Reason: "seen", Id: "M1"}); api.ErrorReason(err) != string(reason.ApprovalOver) {
+	if _, err := a.Approve(t.Context(), &pb.ApproveRequest{RequestId: "z", Reason: "seen", Id: "M1"}); apierror.ErrorReason(err) != string(reason.ApprovalOver) {
 		t.Errorf("Approve(M1) with a new request ID: error = %v, want reason %s", err, reason.ApprovalOver)
 	}
 	story := approved.GetMitigation().GetHistory()
@@ -112,7 +112,7 @@ func TestAdminCannotApproveOwnRequest(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := pb.NewApprovalServiceClient(conn).Approve(t.Context(), &pb.ApproveRequest{RequestId: "y", Reason: "mine", Id: "M1"})
-	if status.Code(err) != codes.FailedPrecondition || api.ErrorReason(err) != string(reason.SecondPerson) {
+	if status.Code(err) != codes.FailedPrecondition || apierror.ErrorReason(err) != string(reason.SecondPerson) {
 		t.Errorf("Approve(own request) error = %v, want FailedPrecondition with reason %s", err, reason.SecondPerson)
 	}
 	rejected, err := a.Reject(t.Context(), &pb.RejectRequest{RequestId: "n", Reason: "too wide", Id: "M1"})

@@ -12,9 +12,7 @@ import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/incident/history"
-	"github.com/tidegate/tidegate/internal/traffic/impact"
 	"github.com/tidegate/tidegate/policy"
-	"github.com/tidegate/tidegate/policy/space"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -193,60 +191,5 @@ func mitigationActionsForAttack(st *policy.State, s *pb.AttackSummary) []*pb.Att
 		}
 	}
 	slices.SortStableFunc(out, func(x, y *pb.AttackAction) int { return x.GetAt().AsTime().Compare(y.GetAt().AsTime()) })
-	return out
-}
-
-// filterSummary returns the customer's view of an attack summary, or nil if the attack targets
-// another customer. It omits routers and interfaces, and omits the traffic data if that may include
-// traffic to other customers' addresses.
-func (o *customerScope) filterSummary(in *pb.AttackSummary) *pb.AttackSummary {
-	a := o.filterAttack(in.GetAttack())
-	if a == nil {
-		return nil
-	}
-	a.Confidence = in.GetAttack().GetConfidence()
-	out := &pb.AttackSummary{Attack: a, Ended: in.GetEnded(), CapacityBitsPerSecond: in.GetCapacityBitsPerSecond(), Actions: in.GetActions()}
-	if len(a.GetTargets()) < len(in.GetAttack().GetTargets()) || o.mayIncludeNestedCustomers(in.GetAttack()) {
-		a.Effect = nil
-		out.Missing = []string{"the attack's traffic is not shown, because some of it goes to addresses that are not yours: " +
-			"ask the operator"}
-		return out
-	}
-	out.Traffic = in.GetTraffic()
-	out.UsualBitsPerSecond = in.UsualBitsPerSecond
-	out.Sampled = in.GetSampled()
-	out.Services = in.GetServices()
-	out.Missing = in.GetMissing()
-	for _, b := range in.GetComposition() {
-		if b.GetDimension() != impact.RouterDimension && b.GetDimension() != impact.InterfaceDimension {
-			out.Composition = append(out.Composition, b)
-		}
-	}
-	return out
-}
-
-// mayIncludeNestedCustomers reports whether the flow samples of an attack may include traffic to
-// other customers whose prefixes lie inside the attack's targets. Only attacks that older versions
-// recorded have such samples.
-func (o *customerScope) mayIncludeNestedCustomers(a *pb.Attack) bool {
-	c, ok := o.state.Customer(o.id)
-	if migrated := len(a.GetAttackIds()) == 0; !migrated || !ok {
-		return false
-	}
-	sampled := incident.ParsePrefixes(a.GetTargets())
-	if int(a.GetTargetCount()) > len(sampled) {
-		sampled = c.Official
-	}
-	return !space.Covered(space.Fewest(sampled), impact.OwnPrefixes(o.state, c))
-}
-
-// filterSummaries applies filterSummary to a list, and drops the attacks on other customers.
-func (o *customerScope) filterSummaries(all []*pb.AttackSummary) []*pb.AttackSummary {
-	var out []*pb.AttackSummary
-	for _, one := range all {
-		if own := o.filterSummary(one); own != nil {
-			out = append(out, own)
-		}
-	}
 	return out
 }

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/policy"
@@ -224,7 +225,7 @@ func (s *Server) countIfRefused(c auth.Caller, st *status.Status) {
 	default:
 		return
 	}
-	code := ErrorReason(st.Err())
+	code := apierror.ErrorReason(st.Err())
 	if code == "" {
 		code = st.Code().String()
 	}

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/bgp/wanted"
@@ -120,13 +121,13 @@ func (s *certificateService) checkLockout(ctx context.Context, req *pb.RevokeCer
 	}
 	if strings.HasPrefix(req.GetIdentity(), "member/") {
 		for _, n := range s.queryAllNodes(ctx, wanted.Part{}) {
-			if named("member/"+n.member.ID, n.node.GetCertificateSerial()) {
-				return WithReason(codes.FailedPrecondition, ReasonLockout,
-					"node "+n.member.ID+" uses this certificate: renew it and revoke the old serial number, or remove the node first").Err()
+			if named("member/"+n.Member.ID, n.Node.GetCertificateSerial()) {
+				return apierror.WithReason(codes.FailedPrecondition, apierror.ReasonLockout,
+					"node "+n.Member.ID+" uses this certificate: renew it and revoke the old serial number, or remove the node first").Err()
 			}
 		}
 	} else if own := auth.PeerCertificate(ctx); named(string(own.Identity), own.Serial) {
-		return WithReason(codes.FailedPrecondition, ReasonLockout,
+		return apierror.WithReason(codes.FailedPrecondition, apierror.ReasonLockout,
 			"you are calling with this certificate: renew it and revoke the old serial number, or ask another admin").Err()
 	}
 	return nil

@@ -14,11 +14,13 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidegate/tidegate/api/internal/convert"
+	"github.com/tidegate/tidegate/api/internal/delivery"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/detect/rollout"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -37,7 +39,7 @@ type memberService struct {
 // member.
 func (s *clusterService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
 	nodes := s.queryAllNodes(ctx, wanted.Part{})
-	warnOfDuplicateBGPIdentities(nodes)
+	delivery.WarnOfDuplicateBGPIdentities(nodes)
 	st := s.ctrl.State()
 	out := &pb.StatusResponse{
 		Cluster: s.cfg.Cluster, Term: s.ctrl.Status().Term, ActiveMitigations: uint32(st.ActiveCount()),
@@ -65,19 +67,19 @@ func (s *clusterService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.S
 	}
 	for _, n := range nodes {
 		// If this node knows no leader, use the one that another node reports.
-		reportsCurrentLeader := n.leader != "" && n.term >= out.GetTerm()
-		if !known && reportsCurrentLeader && n.leader != s.ctrl.Status().NodeID {
-			out.Leader, out.Term = n.leader, n.term
+		reportsCurrentLeader := n.Leader != "" && n.Term >= out.GetTerm()
+		if !known && reportsCurrentLeader && n.Leader != s.ctrl.Status().NodeID {
+			out.Leader, out.Term = n.Leader, n.Term
 		}
-		node := n.node
+		node := n.Node
 		if node == nil {
-			node = &pb.Node{Voter: !slices.Contains(s.ctrl.Status().Nonvoters, n.member.ID), Detail: n.describeUnreachable()}
+			node = &pb.Node{Voter: !slices.Contains(s.ctrl.Status().Nonvoters, n.Member.ID), Detail: n.DescribeUnreachable()}
 		}
 		// The ID and addresses come from the membership list, regardless of the node's response.
-		node.Id = n.member.ID
-		node.RaftAddress = n.member.RaftAddress
-		node.ApiAddress = n.member.APIAddress
-		node.Answered = n.node != nil
+		node.Id = n.Member.ID
+		node.RaftAddress = n.Member.RaftAddress
+		node.ApiAddress = n.Member.APIAddress
+		node.Answered = n.Node != nil
 		out.Nodes = append(out.Nodes, node)
 	}
 	return out, nil
@@ -210,12 +212,12 @@ func (s *Server) localStatus(p wanted.Part) *pb.LocalStatusResponse {
 		for i := range session.Routes {
 			r := &session.Routes[i]
 			state, detail := ruleState(r)
-			out.Rules = append(out.Rules, &pb.RuleOnSessionByKey{Key: ruleKeyHex(r.Key), Session: &pb.RuleOnSession{
+			out.Rules = append(out.Rules, &pb.RuleOnSessionByKey{Key: delivery.RuleKeyHex(r.Key), Session: &pb.RuleOnSession{
 				Node: st.NodeID, Router: session.Router.Name, State: state, Since: convert.TimeProto(r.Since), Detail: detail,
 			}})
 		}
 	}
-	s.receivers.own.Store(&sessionReport{s.deps.Elapsed(), collectSessions([]nodeStatus{{speaker: out}})})
+	s.receivers.Own.Store(&delivery.SessionReport{QueriedAt: s.deps.Elapsed(), ClusterSessions: delivery.CollectSessions([]delivery.NodeStatus{{Speaker: out}})})
 	answer := &pb.LocalStatusResponse{Node: node, Speaker: out, Cut: []byte(speaker.Cut), Term: st.Term}
 	if leader, _, known := s.ctrl.Leader(); known {
 		answer.Leader = leader.ID
@@ -345,48 +347,17 @@ func joinTextAndReason(text, why string) string {
 	return text + ": " + why
 }
 
-// nodeStatus holds one member's response to a LocalStatus call. The fields node and speaker are nil
-// if the member did not respond.
-type nodeStatus struct {
-	member  controller.Member
-	node    *pb.Node
-	speaker *pb.SpeakerStatus
-	// evidence holds the rule reports that the member has received from routers.
-	evidence []*pb.RouterReport
-	counters []*pb.CounterSource
-	// truncatedAfter is the last route key in the response if more routes follow. Otherwise it is
-	// empty.
-	truncatedAfter flowspec.Key
-	// lastResponse is when an unreachable member last responded. It is zero if the member has not
-	// responded since this node started.
-	lastResponse time.Time
-	// detail describes why the member did not respond.
-	detail string
-	// leader is the ID of the leader that the member knows, or empty if it knows none.
-	leader string
-	term   uint64
-}
-
-func newNodeStatus(m controller.Member, l *pb.LocalStatusResponse) nodeStatus {
-	return nodeStatus{
-		member: m, node: l.GetNode(), speaker: l.GetSpeaker(), truncatedAfter: flowspec.Key(l.GetCut()), leader: l.GetLeader(), term: l.GetTerm(),
-		evidence: slices.Concat(l.GetEvidence(), l.GetIncompleteEvidence()), counters: l.GetCounterSources(),
+func newNodeStatus(m controller.Member, l *pb.LocalStatusResponse) delivery.NodeStatus {
+	return delivery.NodeStatus{
+		Member: m, Node: l.GetNode(), Speaker: l.GetSpeaker(), TruncatedAfter: flowspec.Key(l.GetCut()), Leader: l.GetLeader(), Term: l.GetTerm(),
+		Evidence: slices.Concat(l.GetEvidence(), l.GetIncompleteEvidence()), Counters: l.GetCounterSources(),
 	}
-}
-
-// describeUnreachable returns a message that states why the member did not respond, and when it
-// last did.
-func (n *nodeStatus) describeUnreachable() string {
-	if n.lastResponse.IsZero() {
-		return "does not answer (" + n.detail + "), and has not answered since this node started"
-	}
-	return "does not answer (" + n.detail + "); it last answered at " + n.lastResponse.UTC().Format(time.RFC3339)
 }
 
 // queryAllNodes queries the status of all members concurrently, including the routes that p
 // selects, and waits up to StatusTimeout. It returns one result per member, in membership order.
 // This node's own status is read locally and is always included.
-func (s *Server) queryAllNodes(caller context.Context, p wanted.Part) []nodeStatus {
+func (s *Server) queryAllNodes(caller context.Context, p wanted.Part) []delivery.NodeStatus {
 	ctx, cancel := context.WithTimeout(caller, s.cfg.StatusTimeout)
 	defer cancel()
 	members, self := s.ctrl.Members(), s.ctrl.Status().NodeID
@@ -394,16 +365,16 @@ func (s *Server) queryAllNodes(caller context.Context, p wanted.Part) []nodeStat
 		// This node is not a member, and its status reports why.
 		members = append(members, controller.Member{ID: self})
 	}
-	out := make([]nodeStatus, len(members))
+	out := make([]delivery.NodeStatus, len(members))
 	var all sync.WaitGroup
 	for i, m := range members {
 		if m.ID != self {
 			all.Go(func() {
 				out[i] = s.queryNode(ctx, m, p)
-				if out[i].speaker == nil && caller.Err() == nil {
+				if out[i].Speaker == nil && caller.Err() == nil {
 					// Record the failure only if the caller is still waiting. A cancelled call says
 					// nothing about the member.
-					s.lastContact.recordFailure(m.ID, out[i].detail, s.deps.Elapsed())
+					s.lastContact.RecordFailure(m.ID, out[i].Detail, s.deps.Elapsed())
 				}
 			})
 		}
@@ -420,18 +391,18 @@ func (s *Server) queryAllNodes(caller context.Context, p wanted.Part) []nodeStat
 
 // queryNode queries the status of another member. If the member responds, it records the time of
 // the response.
-func (s *Server) queryNode(ctx context.Context, m controller.Member, p wanted.Part) nodeStatus {
-	if detail, silent := s.lastContact.recentFailure(m.ID, s.deps.Elapsed()); silent && p.After != "" {
+func (s *Server) queryNode(ctx context.Context, m controller.Member, p wanted.Part) delivery.NodeStatus {
+	if detail, silent := s.lastContact.RecentFailure(m.ID, s.deps.Elapsed()); silent && p.After != "" {
 		// The member failed a moment ago, so do not wait for it again on every page.
-		return nodeStatus{member: m, lastResponse: s.lastContact.lastResponse(m.ID), detail: detail}
+		return delivery.NodeStatus{Member: m, LastResponse: s.lastContact.LastResponse(m.ID), Detail: detail}
 	}
 	l, err := s.callLocalStatus(ctx, m, p)
 	if err != nil {
 		// The transport error is long and unhelpful to users, so it is only logged.
 		s.log.DebugContext(ctx, "member does not answer", "node", m.ID, "error", err)
-		return nodeStatus{member: m, lastResponse: s.lastContact.lastResponse(m.ID), detail: describeCallFailure(ctx, err)}
+		return delivery.NodeStatus{Member: m, LastResponse: s.lastContact.LastResponse(m.ID), Detail: delivery.DescribeCallFailure(ctx, err)}
 	}
-	s.lastContact.recordResponse(m.ID, s.deps.Now())
+	s.lastContact.RecordResponse(m.ID, s.deps.Now())
 	return newNodeStatus(m, l)
 }
 
@@ -456,12 +427,111 @@ func addressText(a netip.Addr) string {
 }
 
 // unreachableNodes returns the members in nodes that did not respond.
-func unreachableNodes(nodes []nodeStatus) []*pb.SilentNode {
+func unreachableNodes(nodes []delivery.NodeStatus) []*pb.SilentNode {
 	var out []*pb.SilentNode
 	for _, n := range nodes {
-		if n.speaker == nil {
-			out = append(out, &pb.SilentNode{Node: n.member.ID, Since: convert.TimeProto(n.lastResponse), Detail: n.detail})
+		if n.Speaker == nil {
+			out = append(out, &pb.SilentNode{Node: n.Member.ID, Since: convert.TimeProto(n.LastResponse), Detail: n.Detail})
 		}
 	}
 	return out
+}
+
+type alertService struct {
+	pb.UnimplementedAlertServiceServer
+	*Server
+}
+
+// TestAlert sends a test alert from the leader, because the leader also sends the real alerts.
+func (s *alertService) TestAlert(ctx context.Context, req *pb.TestAlertRequest) (*pb.TestAlertResponse, error) {
+	const method = pb.AlertService_TestAlert_FullMethodName
+	severity := cmp.Or(req.GetSeverity(), "info")
+	if !slices.Contains([]string{"info", "warning", "page"}, severity) {
+		v := &convert.Violations{}
+		v.Add("severity", convert.Quote(severity)+" is not a severity", "write info, warning or page")
+		return nil, v.Err()
+	}
+	return runOnLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.TestAlertResponse, error) {
+		who, err := authenticatedCaller(ctx)
+		if err != nil {
+			return nil, err
+		}
+		leader, _, _ := s.ctrl.Leader()
+		out := &pb.TestAlertResponse{Node: leader.ID}
+		if s.deps.TestAlert != nil {
+			out.Deliveries = s.deps.TestAlert(ctx, severity, who.Principal().Who())
+		}
+		return out, nil
+	})
+}
+
+// Freeze suspends automatic mitigation by policies.
+func (s *clusterService) Freeze(ctx context.Context, req *pb.FreezeRequest) (*pb.FreezeResponse, error) {
+	return runOrForward(ctx, s.Server, pb.ClusterService_Freeze_FullMethodName, req, func(ctx context.Context) (*pb.FreezeResponse, error) {
+		v := &convert.Violations{}
+		out, err := s.submitRequest(ctx, v, req, &decide.FreezeRequest{Duration: v.ParseDuration("duration", req.GetDuration(), false)})
+		if err != nil {
+			return nil, err
+		}
+		return &pb.FreezeResponse{Freeze: convert.FreezeProto(s.ctrl.State()), Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
+	})
+}
+
+// Unfreeze resumes automatic mitigation by policies.
+func (s *clusterService) Unfreeze(ctx context.Context, req *pb.UnfreezeRequest) (*pb.UnfreezeResponse, error) {
+	return runOrForward(ctx, s.Server, pb.ClusterService_Unfreeze_FullMethodName, req, func(ctx context.Context) (*pb.UnfreezeResponse, error) {
+		out, err := s.submitRequest(ctx, &convert.Violations{}, req, &decide.UnfreezeRequest{})
+		if err != nil {
+			return nil, err
+		}
+		return &pb.UnfreezeResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
+	})
+}
+
+// QuarantineDetector quarantines a detector, so that its signals are observed but not acted on.
+func (s *clusterService) QuarantineDetector(ctx context.Context, req *pb.QuarantineDetectorRequest) (*pb.QuarantineDetectorResponse, error) {
+	const method = pb.ClusterService_QuarantineDetector_FullMethodName
+	return runOrForward(ctx, s.Server, method, req, func(ctx context.Context) (*pb.QuarantineDetectorResponse, error) {
+		v := &convert.Violations{}
+		v.ValidateDetectorName(req.GetDetector())
+		out, err := s.submitRequest(ctx, v, req, &decide.QuarantineRequest{Source: req.GetDetector(), Duration: v.ParseDuration("duration", req.GetDuration(), false)})
+		if err != nil {
+			return nil, err
+		}
+		return &pb.QuarantineDetectorResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
+	})
+}
+
+// ReleaseDetector ends the quarantine of a detector.
+func (s *clusterService) ReleaseDetector(ctx context.Context, req *pb.ReleaseDetectorRequest) (*pb.ReleaseDetectorResponse, error) {
+	const method = pb.ClusterService_ReleaseDetector_FullMethodName
+	return runOrForward(ctx, s.Server, method, req, func(ctx context.Context) (*pb.ReleaseDetectorResponse, error) {
+		v := &convert.Violations{}
+		v.ValidateDetectorName(req.GetDetector())
+		out, err := s.submitRequest(ctx, v, req, &decide.ReleaseRequest{Source: req.GetDetector()})
+		if err != nil {
+			return nil, err
+		}
+		return &pb.ReleaseDetectorResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
+	})
+}
+
+// ListDetectors returns the detectors that started active mitigations or are quarantined, sorted by
+// name.
+func (s *clusterService) ListDetectors(context.Context, *pb.ListDetectorsRequest) (*pb.ListDetectorsResponse, error) {
+	st := s.ctrl.State()
+	out := &pb.ListDetectorsResponse{Read: s.readInfo(st)}
+	most, _ := st.Safeguards().MostOfSource()
+	quarantined := map[string]*pb.Quarantine{}
+	for q := range st.Quarantines() {
+		quarantined[q.Source] = convert.QuarantineProto(&q)
+	}
+	for name := range st.Sources() {
+		mitigations, rules := st.StartedBy(name)
+		out.Detectors = append(out.Detectors, &pb.DetectorStatus{
+			Name: name, Mitigations: uint32(mitigations), Rules: uint32(rules), Most: uint32(most), Quarantine: quarantined[name],
+		})
+	}
+	slices.SortFunc(out.Detectors, func(a, b *pb.DetectorStatus) int { return cmp.Compare(a.GetName(), b.GetName()) })
+	return out, nil
 }

@@ -9,9 +9,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/lib/sleep"
+	"github.com/tidegate/tidegate/internal/line/probes"
 	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -34,7 +36,7 @@ func (s *detectionService) GetDetection(_ context.Context, req *pb.GetDetectionR
 	}
 	st := s.ctrl.State()
 	if _, known := st.Customer(inventory.CustomerID(req.GetCustomer())); req.GetCustomer() != "" && !known {
-		return nil, customerNotFound(st, req.GetCustomer())
+		return nil, apierror.CustomerNotFound(st, req.GetCustomer())
 	}
 	out := s.deps.Collectors.Status(st, req.GetCustomer())
 	rest := out.GetCustomers()[min(req.GetOffset(), uint32(len(out.GetCustomers()))):]
@@ -81,7 +83,7 @@ func (s *detectionService) ForgetCollector(ctx context.Context, req *pb.ForgetCo
 	const method = pb.DetectionService_ForgetCollector_FullMethodName
 	resp, err := runOnLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.ForgetCollectorResponse, error) {
 		if !s.deps.Collectors.HasName(name) {
-			return nil, WithReason(codes.NotFound, ReasonNotFound,
+			return nil, apierror.WithReason(codes.NotFound, apierror.ReasonNotFound,
 				fmt.Sprintf("there is no collector or exporter %s; tidegate detector status lists them", convert.Quote(name))).Err()
 		}
 		text := name + " is forgotten until it sends again"
@@ -133,4 +135,22 @@ func (s *Server) syncCollectorsWith(ctx context.Context, m controller.Member) {
 		s.deps.Probes.ApplySnapshot(resp.GetProbes())
 		s.deps.Probes.AddSources(resp.GetProbeSources())
 	}
+}
+
+type probeService struct {
+	pb.UnimplementedProbeServiceServer
+	*Server
+}
+
+// PollProbes returns the leader's latest probe results for the requested customers.
+func (s *probeService) PollProbes(ctx context.Context, req *pb.PollProbesRequest) (*pb.PollProbesResponse, error) {
+	if n := len(req.GetCustomers()); n > probes.MaxPolled {
+		v := &convert.Violations{}
+		v.Add("customers", fmt.Sprintf("the list has %d entries", n), fmt.Sprintf("request only the %d most urgent", probes.MaxPolled))
+		return nil, v.Err()
+	}
+	const method = pb.ProbeService_PollProbes_FullMethodName
+	return runOnLeader(ctx, s.Server, method, req, func(context.Context) (*pb.PollProbesResponse, error) {
+		return s.deps.Probes.RespondToPoll(req.GetCustomers()), nil
+	})
 }

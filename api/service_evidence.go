@@ -8,13 +8,15 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
+	"github.com/tidegate/tidegate/api/internal/delivery"
+	"github.com/tidegate/tidegate/api/internal/limit"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/monitor/counters"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -33,7 +35,7 @@ func (s *evidenceService) ReportEvidence(ctx context.Context, req *pb.ReportEvid
 		return nil, err
 	}
 	v := &convert.Violations{}
-	v.RejectIfTooLong("incomplete", req.GetIncomplete(), MaxReason)
+	v.RejectIfTooLong("incomplete", req.GetIncomplete(), limit.MaxReason)
 	for i, r := range req.GetRules() {
 		validateEvidence(v, fmt.Sprintf("rules[%d]", i), r)
 	}
@@ -49,7 +51,7 @@ func (s *evidenceService) ReportEvidence(ctx context.Context, req *pb.ReportEvid
 
 // validateEvidence validates a router's report on one rule, and adds any violations to v.
 func validateEvidence(v *convert.Violations, field string, r *pb.RuleEvidence) {
-	if raw, err := hex.DecodeString(r.GetKey()); err != nil || len(raw) == 0 || ruleKeyHex(flowspec.Key(raw)) != r.GetKey() {
+	if raw, err := hex.DecodeString(r.GetKey()); err != nil || len(raw) == 0 || delivery.RuleKeyHex(flowspec.Key(raw)) != r.GetKey() {
 		v.Add(field+".key", convert.Quote(r.GetKey())+" is not a valid rule key", "write the key in lower-case hex, as in Rule.key")
 	}
 	if st := r.GetState(); st != pb.EvidenceState_EVIDENCE_STATE_UNKNOWN &&
@@ -61,7 +63,7 @@ func validateEvidence(v *convert.Violations, field string, r *pb.RuleEvidence) {
 		v.Add(field+".since_hit", "it is negative or not a valid duration",
 			"give the time since a packet last matched the rule, or omit it")
 	}
-	v.RejectIfTooLong(field+".detail", r.GetDetail(), MaxReason)
+	v.RejectIfTooLong(field+".detail", r.GetDetail(), limit.MaxReason)
 }
 
 // checkRouterExists returns a not-found error if the router has no document, since its reports
@@ -74,102 +76,27 @@ func (s *evidenceService) checkRouterExists(name string) error {
 		}
 		known = append(known, r.Name)
 	}
-	return &notFoundError{message: fmt.Sprintf("there is no router %s; %s", convert.Quote(name), describeKnownNames("router", known))}
-}
-
-// evidenceIndex holds the newest report of each router across all nodes, indexed by router name and
-// rule key.
-type evidenceIndex struct {
-	now     time.Time
-	reports map[string]routerReport
-	// clients maps each route reflector to the names of those of its clients whose counters are
-	// polled.
-	clients map[string][]string
-}
-
-type routerReport struct {
-	age             time.Duration
-	incomplete, via string
-	rules           map[string]*pb.RuleEvidence
-}
-
-// newEvidenceIndex indexes the router reports from nodes, and skips expired ones. A router reports
-// to one node at a time, so the report with the lowest age is its latest.
-func newEvidenceIndex(nodes []nodeStatus, now time.Time) *evidenceIndex {
-	p := &evidenceIndex{now: now, reports: make(map[string]routerReport), clients: make(map[string][]string)}
-	for _, n := range nodes {
-		for _, r := range n.evidence {
-			age, maxAge := r.GetAge().AsDuration(), cmp.Or(r.GetMaxAge().AsDuration(), counters.MaxAge)
-			old, ok := p.reports[r.GetRouter()]
-			superseded := ok && old.age <= age
-			if superseded || age < 0 || age > maxAge {
-				continue
-			}
-			rules := make(map[string]*pb.RuleEvidence, len(r.GetRules()))
-			for _, rule := range r.GetRules() {
-				rules[rule.GetKey()] = rule
-			}
-			p.reports[r.GetRouter()] = routerReport{age: age, incomplete: r.GetIncomplete(), via: r.GetVia(), rules: rules}
-		}
-	}
-	for _, name := range slices.Sorted(maps.Keys(p.reports)) {
-		if via := p.reports[name].via; via != "" {
-			p.clients[via] = append(p.clients[via], name)
-		}
-	}
-	return p
-}
-
-// evidenceForRule returns what a router has reported about the rule with the given key. The state
-// is absent if the router's report is complete but lacks the rule. It is unknown if the router has
-// not reported, or if its incomplete report lacks the rule.
-func (p *evidenceIndex) evidenceForRule(router, key string) *pb.RouterEvidence {
-	out := &pb.RouterEvidence{Router: router, State: pb.EvidenceState_EVIDENCE_STATE_UNKNOWN}
-	r, ok := p.reports[router]
-	if !ok {
-		return out
-	}
-	reported := p.now.Add(-r.age)
-	out.Reported = convert.TimeProto(reported)
-	evidence := r.rules[key]
-	if evidence == nil {
-		out.Detail = r.incomplete
-		if r.incomplete == "" {
-			out.State = pb.EvidenceState_EVIDENCE_STATE_ABSENT
-		}
-		return out
-	}
-	out.State = evidence.GetState()
-	out.Detail = evidence.GetDetail()
-	out.Rates = evidence.GetRates()
-	out.Packets = evidence.GetPackets()
-	out.Bytes = evidence.GetBytes()
-	out.DiscardedPackets = evidence.GetDiscardedPackets()
-	out.DiscardedBytes = evidence.GetDiscardedBytes()
-	if d := evidence.GetSinceHit(); d != nil {
-		out.LastHit = convert.TimeProto(reported.Add(-d.AsDuration()))
-	}
-	return out
+	return &apierror.NotFoundError{Message: fmt.Sprintf("there is no router %s; %s", convert.Quote(name), apierror.DescribeKnownNames("router", known))}
 }
 
 // annotateRule adds to rule what routers have reported about it. It covers the routers on the
 // rule's sessions and their route reflector clients, in session order. It also sets the textual
 // summary in the field RouterEvidence.
-func (p *evidenceIndex) annotateRule(rule *pb.Rule) {
+func annotateRule(p *delivery.EvidenceIndex, rule *pb.Rule) {
 	var routers, words []string
 	for _, s := range rule.GetSessions() {
 		if slices.Contains(routers, s.GetRouter()) {
 			continue
 		}
 		routers = append(routers, s.GetRouter())
-		for _, client := range p.clients[s.GetRouter()] {
+		for _, client := range p.Clients[s.GetRouter()] {
 			if !slices.Contains(routers, client) {
 				routers = append(routers, client)
 			}
 		}
 	}
 	for _, router := range routers {
-		e := p.evidenceForRule(router, rule.GetKey())
+		e := p.EvidenceForRule(router, rule.GetKey())
 		rule.Evidence = append(rule.Evidence, e)
 		words = append(words, router+" "+evidenceStateName(e.GetState()))
 	}
@@ -188,12 +115,12 @@ func hasRouterReport(rule *pb.Rule) bool {
 
 // mergeCounterSources returns one counter source per router, sorted by name. It uses the source
 // from the node that polls the router, or to which the router reported last.
-func mergeCounterSources(nodes []nodeStatus) []*pb.CounterSource {
+func mergeCounterSources(nodes []delivery.NodeStatus) []*pb.CounterSource {
 	best := make(map[string]*pb.CounterSource)
 	for _, n := range nodes {
-		for _, s := range n.counters {
+		for _, s := range n.Counters {
 			old := best[s.GetRouter()]
-			preferred := s.GetState() != counters.Waiting || n.node.GetLeader()
+			preferred := s.GetState() != counters.Waiting || n.Node.GetLeader()
 			replacesWaiting := old.GetState() == counters.Waiting && preferred
 			newer := s.GetLastAnswer().AsTime().After(old.GetLastAnswer().AsTime())
 			if old == nil || replacesWaiting || newer {

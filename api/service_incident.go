@@ -13,7 +13,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/internal/convert"
+	"github.com/tidegate/tidegate/api/internal/limit"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/incident/history"
@@ -47,7 +49,7 @@ func (s *incidentService) ListIncidents(_ context.Context, req *pb.ListIncidents
 		return nil, err
 	}
 	if f.Customer != "" && !s.isCurrentOrPastCustomer(f.Customer) {
-		return nil, customerNotFound(s.ctrl.State(), f.Customer)
+		return nil, apierror.CustomerNotFound(s.ctrl.State(), f.Customer)
 	}
 	size := pageSize(req.GetLimit())
 	out := &pb.ListIncidentsResponse{Incidents: incidentsForDisplay(s.deps.History.List(f, size+1)), Read: s.readInfo(s.ctrl.State())}
@@ -141,7 +143,7 @@ func (s *incidentService) findIncident(req *pb.GetIncidentRequest) (*pb.Incident
 // node's history.
 func (s *Server) notRecordedError(subject string) error {
 	clauses := append([]string{"this node has no record of " + subject}, s.deps.History.IncompleteReasons(time.Time{})...)
-	return WithReason(codes.NotFound, ReasonNotFound, strings.Join(clauses, "; ")).Err()
+	return apierror.WithReason(codes.NotFound, apierror.ReasonNotFound, strings.Join(clauses, "; ")).Err()
 }
 
 // MarkIncident records an operator's judgement of whether an incident was an attack. This mark is
@@ -153,9 +155,9 @@ func (s *incidentService) MarkIncident(ctx context.Context, req *pb.MarkIncident
 		return nil, err
 	}
 	why := strings.TrimSpace(req.GetReason())
-	if why == "" || utf8.RuneCountInString(why) > MaxReason || strings.ContainsFunc(why, unicode.IsControl) {
+	if why == "" || utf8.RuneCountInString(why) > limit.MaxReason || strings.ContainsFunc(why, unicode.IsControl) {
 		v := &convert.Violations{}
-		v.Add("reason", "it is missing, too long, or not one line", fmt.Sprintf("describe the traffic in at most %d characters", MaxReason))
+		v.Add("reason", "it is missing, too long, or not one line", fmt.Sprintf("describe the traffic in at most %d characters", limit.MaxReason))
 		return nil, v.Err()
 	}
 	lookup := &pb.GetIncidentRequest{Id: req.GetId()}

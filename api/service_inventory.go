@@ -10,7 +10,9 @@ import (
 
 	"google.golang.org/protobuf/protoadapt"
 
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/internal/convert"
+	"github.com/tidegate/tidegate/api/internal/delivery"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/detect/rollout"
 	"github.com/tidegate/tidegate/policy"
@@ -79,10 +81,10 @@ func (s *inventoryService) Plan(ctx context.Context, req *pb.PlanRequest) (*pb.P
 			return nil, err
 		}
 		if len(d.Violations) > 0 {
-			return nil, refusalError(d)
+			return nil, apierror.RefusalError(d)
 		}
 		resp := &pb.PlanResponse{Verdict: planVerdict(d.Verdict), Plan: s.planProto(s.ctrl.State(), d.Plan, apply.Documents), Read: s.readInfoAt(s.ctrl.State(), index)}
-		resp.StillCarried = s.laggingStaleRuleNodes(ctx, s.rulesMadeStaleByPlan(resp.GetPlan()), isAckOverdueOrSessionDown)
+		resp.StillCarried = s.laggingStaleRuleNodes(ctx, s.rulesMadeStaleByPlan(resp.GetPlan()), delivery.IsAckOverdueOrSessionDown)
 		return resp, nil
 	})
 }
@@ -124,7 +126,7 @@ func (s *inventoryService) Apply(ctx context.Context, req *pb.ApplyRequest) (*pb
 		if plan != nil {
 			details = append(details, protoadapt.MessageV1Of(truncatePlan(plan)))
 		}
-		if err := refusalError(out.Decision, details...); err != nil {
+		if err := apierror.RefusalError(out.Decision, details...); err != nil {
 			return nil, err
 		}
 		resp := &pb.ApplyResponse{Plan: plan, Write: writeInfo(out)}
@@ -148,7 +150,7 @@ func canProtectAddresses(d inventory.Document) bool {
 
 // rulesMadeStaleByPlan describes the rules that become stale when a plan narrows or ends mitigations
 // that were announced.
-func (s *Server) rulesMadeStaleByPlan(p *pb.Plan) staleRules {
+func (s *Server) rulesMadeStaleByPlan(p *pb.Plan) delivery.StaleRules {
 	var ms []*policy.Mitigation
 	st := s.ctrl.State()
 	for _, id := range slices.Concat(p.GetNarrowed(), p.GetEnded()) {
@@ -198,7 +200,7 @@ func (s *inventoryService) GetDocument(_ context.Context, req *pb.GetDocumentReq
 		d, ok = st.Safeguards(), true
 	}
 	if !ok {
-		return nil, &notFoundError{message: fmt.Sprintf("there is no %s named %s", kind, convert.Quote(name))}
+		return nil, &apierror.NotFoundError{Message: fmt.Sprintf("there is no %s named %s", kind, convert.Quote(name))}
 	}
 	return &pb.GetDocumentResponse{Document: convert.DocumentProto(d), Read: s.readInfo(st)}, nil
 }
@@ -229,7 +231,7 @@ func (s *inventoryService) Lookup(ctx context.Context, req *pb.LookupRequest) (*
 	if !out.GetProtected() {
 		return out, nil
 	}
-	out.StillCarried = s.laggingStaleRuleNodes(ctx, s.worstCaseStaleRules(), isAckOverdue)
+	out.StillCarried = s.laggingStaleRuleNodes(ctx, s.worstCaseStaleRules(), delivery.IsAckOverdue)
 	if len(out.GetStillCarried()) > 0 {
 		out.Text += " " + staleRulesWarning(out.GetStillCarried())
 	}

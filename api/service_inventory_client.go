@@ -8,16 +8,13 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/policy"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
-
-// ReasonClientTooOld means that the command line is too old to know some stored settings of a
-// document that it wants to replace.
-const ReasonClientTooOld = "client_too_old"
 
 // callerLevel returns the highest cluster level whose fields the calling command line knows,
 // according to its user agent. It returns LevelMax for forwarded calls and for other clients.
@@ -60,7 +57,7 @@ func (s *inventoryService) refuseOlderCLI(ctx context.Context, docs []*pb.Docume
 		return nil
 	}
 	const named = 5 // An import may replace thousands of documents.
-	return WithReason(codes.FailedPrecondition, ReasonClientTooOld,
+	return apierror.WithReason(codes.FailedPrecondition, apierror.ReasonClientTooOld,
 		"this command line is older than the cluster, and would erase settings of "+format.ListAtMost(newer, named)+
 			" that it does not know; upgrade the command line").Err()
 }

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -52,8 +53,8 @@ func TestOlderCLICannotEraseFieldsThatItDoesNotKnow(t *testing.T) {
 				switch {
 				case !row.refused && err != nil:
 					t.Errorf("%s() = %v, want no error", method, err)
-				case row.refused && (api.ErrorReason(err) != api.ReasonClientTooOld || !strings.Contains(err.Error(), "Customer/uni-a")):
-					t.Errorf("%s() = %v, want reason %s that names Customer/uni-a", method, err, api.ReasonClientTooOld)
+				case row.refused && (apierror.ErrorReason(err) != apierror.ReasonClientTooOld || !strings.Contains(err.Error(), "Customer/uni-a")):
+					t.Errorf("%s() = %v, want reason %s that names Customer/uni-a", method, err, apierror.ReasonClientTooOld)
 				}
 			}
 		})

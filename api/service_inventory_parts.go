@@ -14,31 +14,11 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
+	"github.com/tidegate/tidegate/api/internal/limit"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
-)
-
-// The documents of a large network do not fit into one message. PlanParts and ApplyParts receive a
-// request in parts, and then process it like Plan and Apply.
-const (
-	// PartSize is the size in bytes above which Invoke splits a request into parts. It also limits
-	// the documents in each part, unless a single document is larger.
-	PartSize = 512 << 10
-	// MaxParts is the maximum total size in bytes of the parts of one request. It equals the
-	// maximum uncompressed size of a raft log entry.
-	MaxParts = 64 << 20
-	// maxPartsWeight and maxPartsWeightAdmin limit the estimated decoded size in bytes of all parts
-	// of a request. The limit for administrators fits ten times the inventory of the largest
-	// network that tidegate is designed for. The limit for other callers fits twice that inventory.
-	maxPartsWeight, maxPartsWeightAdmin = 80 << 20, 400 << 20
-	// maxPartTime is how long a caller may take to send one part, and how long a large request
-	// waits for its method's slot.
-	maxPartTime = 30 * time.Second
-	// maxPartsTime is how long a caller may take to send all parts of a request.
-	maxPartsTime = 10 * time.Minute
-	// PartsTimeout is the default timeout for a request that is sent in parts.
-	PartsTimeout = time.Minute
 )
 
 // GoesInParts reports whether a request has so many documents that Invoke splits it into several
@@ -101,16 +81,16 @@ func checkDocumentSizes(whole protoreflect.Message) error {
 	v := &convert.Violations{}
 	docs := whole.Get(whole.Descriptor().Fields().ByName("documents")).List()
 	for i := range docs.Len() {
-		if proto.Size(docs.Get(i).Message().Interface()) > MaxMessage-PartSize {
+		if proto.Size(docs.Get(i).Message().Interface()) > limit.MaxMessage-PartSize {
 			// The limit leaves room for the request's other fields, which go into the first part.
-			v.Add(fmt.Sprintf("documents[%d]", i), fmt.Sprintf("the document is longer than %d MiB", (MaxMessage-PartSize)>>20),
+			v.Add(fmt.Sprintf("documents[%d]", i), fmt.Sprintf("the document is longer than %d MiB", (limit.MaxMessage-PartSize)>>20),
 				"split it into several documents")
 		}
 	}
 	if len(v.List) == 0 {
 		return nil
 	}
-	st, _ := statusOf(v.Err())
+	st, _ := apierror.StatusOf(v.Err())
 	return st.Err()
 }
 
@@ -212,9 +192,9 @@ func handleMultipartRequest[Req proto.Message, Resp any](
 		return resp, err
 	}
 	defer done()
-	most := maxPartsWeight
+	most := limit.MaxPartsWeight
 	if c.Role == auth.Admin {
-		most = maxPartsWeightAdmin
+		most = limit.MaxPartsWeightAdmin
 	}
 	req, err := assembleParts(withPartTimeouts(ctx, next), most)
 	if err != nil {
@@ -232,17 +212,17 @@ func handleMultipartRequest[Req proto.Message, Resp any](
 	if err != nil {
 		return resp, err
 	}
-	if long, ok := out.(*reservedResponse); ok {
+	if long, ok := out.(*limit.ReservedResponse); ok {
 		// Only one multipart request per method runs at a time, so its response needs no memory
 		// reservation.
-		long.release()
+		long.Release()
 		out = long.Message
 	}
 	return out.(Resp), nil //nolint:errcheck // The value came from answer, so it is a Resp.
 }
 
 // withPartTimeouts wraps the function next so that it fails if one part takes longer than
-// maxPartTime, or all parts together take longer than maxPartsTime. It starts a goroutine, so ctx
+// MaxPartTime, or all parts together take longer than MaxPartsTime. It starts a goroutine, so ctx
 // must end when the call ends.
 func withPartTimeouts[Req any](ctx context.Context, next func() (Req, error)) func() (Req, error) {
 	type part struct {
@@ -263,19 +243,19 @@ func withPartTimeouts[Req any](ctx context.Context, next func() (Req, error)) fu
 			}
 		}
 	}()
-	all := time.After(maxPartsTime)
+	all := time.After(limit.MaxPartsTime)
 	return func() (req Req, err error) {
 		select {
 		case p := <-parts:
 			return p.req, p.err
 		case <-ctx.Done(): // The client has disconnected or the node is stopping.
 			return req, ctx.Err()
-		case <-time.After(maxPartTime):
+		case <-time.After(limit.MaxPartTime):
 			return req, status.Errorf(codes.DeadlineExceeded,
-				"the next part of the request did not arrive within %s; nothing was changed", maxPartTime)
+				"the next part of the request did not arrive within %s; nothing was changed", limit.MaxPartTime)
 		case <-all:
 			return req, status.Errorf(codes.DeadlineExceeded, "not all parts of the request arrived within %s; nothing was changed",
-				maxPartsTime)
+				limit.MaxPartsTime)
 		}
 	}
 }
@@ -298,7 +278,7 @@ func assembleParts[Req proto.Message](next func() (Req, error), weightLimit int)
 			return whole, err
 		}
 		if err := size.checkLimits(weightLimit); err != nil {
-			return whole, WithReason(codes.InvalidArgument, ReasonTooLarge, err.Error()).Err()
+			return whole, apierror.WithReason(codes.InvalidArgument, apierror.ReasonTooLarge, err.Error()).Err()
 		}
 		mergePart(whole.ProtoReflect(), part.ProtoReflect())
 	}

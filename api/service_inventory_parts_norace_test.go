@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -46,8 +46,8 @@ func TestPlanPartsRejectsOversizedRequest(t *testing.T) {
 				break
 			}
 		}
-		if _, err = stream.CloseAndRecv(); api.ErrorReason(err) != api.ReasonTooLarge || !strings.Contains(err.Error(), row.text) {
-			t.Errorf("%s: PlanParts() error = %v, want reason %s with %q", row.name, err, api.ReasonTooLarge, row.text)
+		if _, err = stream.CloseAndRecv(); apierror.ErrorReason(err) != apierror.ReasonTooLarge || !strings.Contains(err.Error(), row.text) {
+			t.Errorf("%s: PlanParts() error = %v, want reason %s with %q", row.name, err, apierror.ReasonTooLarge, row.text)
 		}
 	}
 }

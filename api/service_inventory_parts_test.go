@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/rest"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -71,7 +72,7 @@ func TestInvokeSendsLargeRequestInParts(t *testing.T) {
 	// Fields other than the documents must arrive too, as the error for the deletion shows.
 	req := &pb.ApplyRequest{RequestId: "r1", Reason: "test", Documents: docs, Deletes: []*pb.DocumentRef{{Kind: "ProtectedBlock", Name: "nobody"}}}
 	err := api.Invoke(ctx, conn, pb.InventoryService_Apply_FullMethodName, req, &pb.ApplyResponse{})
-	if v := api.FieldViolations(err); len(v) != 1 || v[0].GetField() != "deletes[0]" {
+	if v := apierror.FieldViolations(err); len(v) != 1 || v[0].GetField() != "deletes[0]" {
 		t.Errorf("Apply() that deletes an unknown document: error = %v, want one violation of deletes[0]", err)
 	}
 	req.Deletes = nil

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/policy/decide"
@@ -67,7 +67,7 @@ func TestNotifyLinks(t *testing.T) {
 		{"no block", &pb.NotifyLinksRequest{Preview: true, Block: "x"}, codes.NotFound, string(reason.UnknownBlock)},
 		{"no reason", &pb.NotifyLinksRequest{RequestId: "b"}, codes.InvalidArgument, ""},
 	} {
-		if _, err := notify(row.req); status.Code(err) != row.code || api.ErrorReason(err) != row.why {
+		if _, err := notify(row.req); status.Code(err) != row.code || apierror.ErrorReason(err) != row.why {
 			t.Errorf("%s: NotifyLinks() error = %v, want %v with reason %q", row.name, err, row.code, row.why)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/policy"
@@ -150,11 +150,11 @@ func TestLinkServiceRejectsInvalidRequests(t *testing.T) {
 		{"empty filter", filtered("links-1", ""), codes.InvalidArgument, ""},
 		{"unknown filter", filtered("links-1", "open"), codes.InvalidArgument, ""},
 		{"filter for an unknown block", filtered("x", "none"), codes.NotFound, string(reason.UnknownBlock)},
-		{"address in no link", noLink, codes.NotFound, api.ReasonNotFound},
+		{"address in no link", noLink, codes.NotFound, apierror.ReasonNotFound},
 		{"invalid link address", noAddress, codes.InvalidArgument, ""},
 	} {
-		if status.Code(row.err) != row.code || api.ErrorReason(row.err) != row.why {
-			t.Errorf("%s: got code %v with reason %q (error %v), want code %v with reason %q", row.name, status.Code(row.err), api.ErrorReason(row.err), row.err, row.code, row.why)
+		if status.Code(row.err) != row.code || apierror.ErrorReason(row.err) != row.why {
+			t.Errorf("%s: got code %v with reason %q (error %v), want code %v with reason %q", row.name, status.Code(row.err), apierror.ErrorReason(row.err), row.err, row.code, row.why)
 		}
 	}
 }

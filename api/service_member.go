@@ -14,23 +14,16 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
+	"github.com/tidegate/tidegate/api/internal/delivery"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/detect/rollout"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
-)
-
-// These are the reason codes for a refused cluster join or a refused upgrade of the cluster level.
-const (
-	// ReasonLevelTooEarly means that not every node is known to support the new cluster level.
-	ReasonLevelTooEarly = "level_too_early"
-	// ReasonNotJoining means that the named node is not waiting to join, is unreachable, or has a
-	// different identity.
-	ReasonNotJoining = "not_joining"
 )
 
 // joinCheckTimeout is how long a joining node may take to return its status.
@@ -72,7 +65,7 @@ func (s *clusterService) Join(ctx context.Context, req *pb.JoinRequest) (*pb.Joi
 // address.
 func (s *Server) validateJoiningNode(ctx context.Context, m controller.Member) (raftAddress string, err error) {
 	refuse := func(format string, args ...any) (string, error) {
-		return "", WithReason(codes.FailedPrecondition, ReasonNotJoining, fmt.Sprintf(format, args...)).Err()
+		return "", apierror.WithReason(codes.FailedPrecondition, apierror.ReasonNotJoining, fmt.Sprintf(format, args...)).Err()
 	}
 	members, self := s.ctrl.Members(), s.ctrl.Status().NodeID
 	if i := slices.IndexFunc(members, func(o controller.Member) bool { return o.ID == self }); i >= 0 && !strings.Contains(members[i].RaftAddress, ":") {
@@ -89,7 +82,7 @@ func (s *Server) validateJoiningNode(ctx context.Context, m controller.Member) (
 	if err != nil {
 		return refuse("at %s there is no node %s that is ready to join (%s): "+
 			"start it with join: true in the cluster section of its config file; its certificate must name %s",
-			m.APIAddress, m.ID, describeCallFailure(ctx, err), auth.Identity{Role: auth.Member, Name: m.ID}.URI(s.cfg.Cluster))
+			m.APIAddress, m.ID, delivery.DescribeCallFailure(ctx, err), auth.Identity{Role: auth.Member, Name: m.ID}.URI(s.cfg.Cluster))
 	}
 	node := resp.GetNode()
 	old, known := s.ctrl.State().Member(m.ID)
@@ -210,7 +203,7 @@ func (s *clusterService) TransferLeader(ctx context.Context, req *pb.TransferLea
 			if err := s.ctrl.Transfer(ctx, req.GetTo()); err != nil {
 				// The code must not be Unavailable: clients would retry automatically, and the
 				// request ID has already been used.
-				return nil, WithReason(codes.FailedPrecondition, ReasonNotApplied,
+				return nil, apierror.WithReason(codes.FailedPrecondition, apierror.ReasonNotApplied,
 					fmt.Sprintf("cannot transfer leadership (%v): check which node is the leader, and try again", err)).Err()
 			}
 		}
@@ -259,16 +252,16 @@ func (s *Server) checkAllNodesSupport(ctx context.Context, level policy.Level) e
 	var blockers []string
 	for _, n := range s.queryAllNodes(ctx, wanted.Part{}) {
 		switch {
-		case n.node == nil:
-			blockers = append(blockers, n.member.ID+" (does not answer)")
-		case policy.Level(n.node.GetLevel()) < level:
-			blockers = append(blockers, n.member.ID+" (version "+n.node.GetVersion()+")")
+		case n.Node == nil:
+			blockers = append(blockers, n.Member.ID+" (does not answer)")
+		case policy.Level(n.Node.GetLevel()) < level:
+			blockers = append(blockers, n.Member.ID+" (version "+n.Node.GetVersion()+")")
 		}
 	}
 	if len(blockers) == 0 {
 		return nil
 	}
-	return WithReason(codes.FailedPrecondition, ReasonLevelTooEarly,
+	return apierror.WithReason(codes.FailedPrecondition, apierror.ReasonLevelTooEarly,
 		fmt.Sprintf("not every node is known to support cluster level %d: %s; "+
 			"upgrade or start them first, because an older version stops at an unknown log entry", level, strings.Join(blockers, ", "))).Err()
 }
@@ -279,7 +272,7 @@ func (s *Server) submitCommand(ctx context.Context, cmd controller.Command) (con
 	if err != nil {
 		return out, err
 	}
-	return out, refusalError(out.Decision)
+	return out, apierror.RefusalError(out.Decision)
 }
 
 // backupChunkSize is the size in bytes of the buffer for backup messages. It is small enough that
@@ -321,7 +314,7 @@ func (s *clusterService) awaitCurrentState(ctx context.Context) error {
 			return nil
 		}
 		if i == polls {
-			return retryStatus(ReasonNoLeader, fmt.Sprintf("the state of node %s may be outdated (%s): "+
+			return apierror.RetryStatus(apierror.ReasonNoLeader, fmt.Sprintf("the state of node %s may be outdated (%s): "+
 				"use another node, or accept it with --allow-outdated", s.ctrl.Status().NodeID, strings.Join(reasons, "; "))).Err()
 		}
 		select {

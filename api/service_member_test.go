@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/policy"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -44,8 +44,8 @@ func TestMemberCanJoinLeadAndBeRemoved(t *testing.T) {
 		{"n3", "127.0.0.1:1", "tidegate://" + testCluster + "/member/n3", true},
 	} {
 		n3.ctrl.Joining.Store(row.joining)
-		if err := join(row.name, row.address); api.ErrorReason(err) != api.ReasonNotJoining || !strings.Contains(err.Error(), row.text) {
-			t.Errorf("Join(%s at %s) error = %v, want reason %s with %q", row.name, row.address, err, api.ReasonNotJoining, row.text)
+		if err := join(row.name, row.address); apierror.ErrorReason(err) != apierror.ReasonNotJoining || !strings.Contains(err.Error(), row.text) {
+			t.Errorf("Join(%s at %s) error = %v, want reason %s with %q", row.name, row.address, err, apierror.ReasonNotJoining, row.text)
 		}
 	}
 	// Join also rejects malformed and unspecified API addresses.
@@ -121,8 +121,8 @@ func TestJoinRequiresReachableRaftAddresses(t *testing.T) {
 		if row.text == "" && err == nil {
 			continue
 		}
-		if api.ErrorReason(err) != api.ReasonNotJoining || !strings.Contains(err.Error(), row.text) {
-			t.Errorf("%s: Join() error = %v, want reason %s with %q (nil if that is empty)", row.name, err, api.ReasonNotJoining, row.text)
+		if apierror.ErrorReason(err) != apierror.ReasonNotJoining || !strings.Contains(err.Error(), row.text) {
+			t.Errorf("%s: Join() error = %v, want reason %s with %q (nil if that is empty)", row.name, err, apierror.ReasonNotJoining, row.text)
 		}
 	}
 }
@@ -166,8 +166,8 @@ func TestFinalizeWaitsForAllNodes(t *testing.T) {
 	l.loadSample()
 	l.nodes["n3"].stop()
 	client = pb.NewClusterServiceClient(l.dial("n2", auth.Admin, "root"))
-	if _, err := finalize(); api.ErrorReason(err) != api.ReasonLevelTooEarly || !strings.Contains(err.Error(), "n3 (does not answer)") {
-		t.Errorf("FinalizeLevel() with n3 stopped: error = %v, want reason %s that names n3", err, api.ReasonLevelTooEarly)
+	if _, err := finalize(); apierror.ErrorReason(err) != apierror.ReasonLevelTooEarly || !strings.Contains(err.Error(), "n3 (does not answer)") {
+		t.Errorf("FinalizeLevel() with n3 stopped: error = %v, want reason %s that names n3", err, apierror.ReasonLevelTooEarly)
 	}
 	if got := l.fake.State().Level(); got != policy.LevelMin {
 		t.Errorf("cluster level after the failed FinalizeLevel = %d, want %d", got, policy.LevelMin)
@@ -183,12 +183,12 @@ func TestBackupOfOutdatedStateNeedsConsent(t *testing.T) {
 		node          string
 		allowOutdated bool
 		reason        string
-	}{{"n1", false, ""}, {"n2", false, api.ReasonNoLeader}, {"n2", true, ""}} {
+	}{{"n1", false, ""}, {"n2", false, apierror.ReasonNoLeader}, {"n2", true, ""}} {
 		stream, err := pb.NewClusterServiceClient(l.dial(row.node, auth.Admin, "root")).Backup(t.Context(), &pb.BackupRequest{AllowOutdated: row.allowOutdated})
 		if err == nil {
 			_, err = stream.Recv()
 		}
-		if api.ErrorReason(err) != row.reason || (err == nil) != (row.reason == "") {
+		if apierror.ErrorReason(err) != row.reason || (err == nil) != (row.reason == "") {
 			t.Errorf("Backup(%s, allow_outdated: %t) error = %v, want the reason %q", row.node, row.allowOutdated, err, row.reason)
 		}
 	}
@@ -200,8 +200,8 @@ func TestRestoringNodeServesOnlyItsStatus(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.nodes["n2"].ctrl.Unconfirmed.Store(true)
 	conn := l.dial("n2", auth.Admin, "root")
-	if _, err := pb.NewRuleServiceClient(conn).ListPeers(t.Context(), &pb.ListPeersRequest{}); api.ErrorReason(err) != api.ReasonNoLeader {
-		t.Errorf("ListPeers() error = %v, want the reason %s", err, api.ReasonNoLeader)
+	if _, err := pb.NewRuleServiceClient(conn).ListPeers(t.Context(), &pb.ListPeersRequest{}); apierror.ErrorReason(err) != apierror.ReasonNoLeader {
+		t.Errorf("ListPeers() error = %v, want the reason %s", err, apierror.ReasonNoLeader)
 	}
 	for _, node := range []string{"n1", "n2"} {
 		st, err := pb.NewClusterServiceClient(l.dial(node, auth.Admin, "root")).Status(t.Context(), &pb.StatusRequest{})

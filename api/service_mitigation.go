@@ -5,15 +5,23 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"net/netip"
 	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
+	"github.com/tidegate/tidegate/api/internal/limit"
+	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/incident/analyzer"
 	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/traffic/impact"
+	"github.com/tidegate/tidegate/internal/traffic/signature"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -36,7 +44,7 @@ func (s *mitigationService) Start(ctx context.Context, req *pb.StartRequest) (*p
 		}
 		r := convert.StartRequest(v, req)
 		if by, _ := auth.CallerFrom(ctx); v.Err() == nil {
-			if err := refusalError(s.refuseSourceNearProtected(by, r.Match)); err != nil {
+			if err := apierror.RefusalError(s.refuseSourceNearProtected(by, r.Match)); err != nil {
 				return nil, err
 			}
 		}
@@ -97,7 +105,7 @@ func (s *mitigationService) submitMitigationCommand(ctx context.Context, v *conv
 	if m != nil {
 		shown = mitigationProtoWithCost(st, m)
 	}
-	if err := refusalError(out.Decision); err != nil {
+	if err := apierror.RefusalError(out.Decision); err != nil {
 		return out, nil, err
 	}
 	return out, shown, nil
@@ -156,7 +164,7 @@ func (s *mitigationService) Preview(ctx context.Context, req *pb.PreviewRequest)
 			return nil, err
 		}
 		if len(d.Violations) > 0 {
-			return nil, refusalError(d)
+			return nil, apierror.RefusalError(d)
 		}
 		st := s.ctrl.State()
 		out := &pb.PreviewResponse{Verdict: verdictWithCautions(st, d), Read: s.readInfoAt(st, index)}
@@ -182,7 +190,7 @@ func (s *mitigationService) Get(ctx context.Context, req *pb.GetRequest) (*pb.Ge
 	st := s.ctrl.State()
 	m, ok := st.Mitigation(id)
 	if !ok {
-		return nil, mitigationNotFound(id)
+		return nil, apierror.MitigationNotFound(id)
 	}
 	out := &pb.GetResponse{Mitigation: mitigationProtoWithCost(st, m), Read: s.readInfo(st)}
 	if caller, _ := auth.CallerFrom(ctx); !req.GetWithEvidence() || caller.Role == auth.Customer {
@@ -203,18 +211,18 @@ func (s *mitigationService) List(_ context.Context, req *pb.ListRequest) (*pb.Li
 	if req.GetPageSize() > 0 || req.GetPageToken() != "" {
 		return s.listMitigationPage(req)
 	}
-	limit := int(req.GetLimit())
-	if limit == 0 {
-		limit = defaultPageSize
+	maxItems := int(req.GetLimit())
+	if maxItems == 0 {
+		maxItems = limit.DefaultPageSize
 	}
-	if limit > MaxListed {
+	if maxItems > MaxListed {
 		v := &convert.Violations{}
 		v.Add("limit", fmt.Sprintf("%d is too large", req.GetLimit()), fmt.Sprintf("request at most %d", MaxListed))
 		return nil, v.Err()
 	}
-	first := (max(int(req.GetPage()), 1) - 1) * limit
+	first := (max(int(req.GetPage()), 1) - 1) * maxItems
 	st := s.ctrl.State()
-	list, all, err := newestMitigations(st, req, 0, first+limit)
+	list, all, err := newestMitigations(st, req, 0, first+maxItems)
 	if err != nil {
 		return nil, err
 	}
@@ -223,8 +231,8 @@ func (s *mitigationService) List(_ context.Context, req *pb.ListRequest) (*pb.Li
 	for _, m := range list[min(first, len(list)):] {
 		one := convert.MitigationProto(st, m)
 		octets += proto.Size(one)
-		if octets > maxResponseSize {
-			return nil, responseTooLargeError(format.Plural(limit, "mitigation"), "a smaller limit, or with page_size")
+		if octets > limit.MaxResponseSize {
+			return nil, responseTooLargeError(format.Plural(maxItems, "mitigation"), "a smaller limit, or with page_size")
 		}
 		out.Mitigations = append(out.Mitigations, one)
 	}
@@ -242,7 +250,7 @@ func newestMitigations(st *policy.State, req *pb.ListRequest, before policy.Miti
 	}
 	list = slices.SortedFunc(selectMitigations(st, c, req.GetIncludeOver()), func(a, b *policy.Mitigation) int { return cmp.Compare(b.ID, a.ID) })
 	if _, ok := st.Customer(c); !ok && len(list) == 0 {
-		return nil, 0, customerNotFound(st, string(c))
+		return nil, 0, apierror.CustomerNotFound(st, string(c))
 	}
 	all = len(list)
 	if before != 0 {
@@ -458,4 +466,108 @@ func diversionEndCaution(st *policy.State, customer inventory.CustomerID) string
 	}
 	return "this ends the diversion of " + policy.MitigationList(ids) + ", which can lose traffic for minutes: " +
 		"announce the diverted prefixes to the transit providers now"
+}
+
+const (
+	// rateMargin is the factor applied to the observed rate to get the rate bound of an exception,
+	// because legitimate traffic varies from day to day.
+	rateMargin = 2
+	// sourceMargin is the factor applied to the observed number of senders to get the sender bound
+	// of an exception. It is larger than rateMargin because that number varies more. The bound is
+	// at least minSourceBound, which leaves room for a small server farm.
+	sourceMargin   = 4
+	minSourceBound = 16
+)
+
+// observedExceptionBounds returns the rate and sender limits for an exception that marks the
+// traffic of m as legitimate. It derives them from detector reports and flow samples. If neither
+// provides a rate, the rate limit is the customer's capacity.
+func (s *Server) observedExceptionBounds(ctx context.Context, m *policy.Mitigation) policy.ExceptionBounds {
+	st := s.ctrl.State()
+	seen := s.measureMatchingTraffic(ctx, m.Targets, m.AttackMatches())
+	for _, a := range s.deps.Traffic.Attacks(st, s.deps.Now()) {
+		if a.Verdict.Mitigation == m.ID && a.Peak > seen.Rate.Bits {
+			seen.Rate = signature.Rate{Bits: a.Peak}
+			if a.Bits > 0 {
+				seen.Rate.Packets = a.Packets * a.Peak / a.Bits
+			}
+		}
+	}
+	bounds := policy.ExceptionBounds{BitsPerSecond: rateMargin * seen.Rate.Bits, PacketsPerSecond: rateMargin * seen.Rate.Packets}
+	if seen.Sources > 0 {
+		bounds.Sources = uint32(max(sourceMargin*seen.Sources, minSourceBound))
+	}
+	if c, ok := st.Customer(m.Customer); ok && bounds.BitsPerSecond == 0 {
+		bounds.BitsPerSecond = 8 * float64(c.Bottleneck())
+	}
+	return bounds
+}
+
+// measureMatchingTraffic queries the flow store for the traffic to targets that satisfies the given
+// matches. It gives up after impactTimeout and returns the zero value, because the withdrawal of a
+// wrong rule is waiting for the result.
+func (s *Server) measureMatchingTraffic(ctx context.Context, targets []netip.Prefix, matches []flowspec.Match) impact.Matching {
+	store, ok := s.deps.Flows.(flow.Sampler)
+	if !ok {
+		return impact.Matching{}
+	}
+	ctx, cancel := context.WithTimeout(ctx, impactTimeout)
+	defer cancel()
+	// Withdrawals are rare, so each gets a new limiter. The query is then attempted even if other
+	// queries have just failed.
+	seen, unknown := analyzer.RunQuery(ctx, analyzer.NewLimiter(s.deps.Now, s.log), func() (*impact.Matching, error) {
+		return impact.MeasureMatching(ctx, store, targets, matches, s.deps.Now())
+	})
+	if unknown != "" {
+		return impact.Matching{}
+	}
+	return *seen
+}
+
+// ListExceptions returns the exceptions for legitimate traffic that are in effect or start in the
+// future.
+func (s *mitigationService) ListExceptions(context.Context, *pb.ListExceptionsRequest) (*pb.ListExceptionsResponse, error) {
+	st := s.ctrl.State()
+	out := &pb.ListExceptionsResponse{Read: s.readInfo(st)}
+	for x := range st.Exceptions(s.deps.Now()) {
+		out.Exceptions = append(out.Exceptions, convert.ExceptionProto(x))
+	}
+	return out, nil
+}
+
+// RemoveException ends an exception before it expires.
+func (s *mitigationService) RemoveException(ctx context.Context, req *pb.RemoveExceptionRequest) (*pb.RemoveExceptionResponse, error) {
+	const method = pb.MitigationService_RemoveException_FullMethodName
+	return runOrForward(ctx, s.Server, method, req, func(ctx context.Context) (*pb.RemoveExceptionResponse, error) {
+		v := &convert.Violations{}
+		out, err := s.submitRequest(ctx, v, req, convert.RemoveExceptionRequest(v, req.GetId()))
+		if err != nil {
+			return nil, err
+		}
+		return &pb.RemoveExceptionResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
+	})
+}
+
+type exceptionService struct {
+	pb.UnimplementedExceptionServiceServer
+	*Server
+}
+
+// AddException stores an exception that marks planned traffic as legitimate.
+func (s *exceptionService) AddException(ctx context.Context, req *pb.AddExceptionRequest) (*pb.AddExceptionResponse, error) {
+	const method = pb.ExceptionService_AddException_FullMethodName
+	return runOrForward(ctx, s.Server, method, req, func(ctx context.Context) (*pb.AddExceptionResponse, error) {
+		v := &convert.Violations{}
+		out, err := s.submitRequest(ctx, v, req, convert.AddExceptionRequest(v, req))
+		if err != nil {
+			return nil, err
+		}
+		resp := &pb.AddExceptionResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}
+		for _, change := range out.Decision.Changes {
+			if put, ok := change.(*policy.PutException); ok && !put.Exception.Until.IsZero() {
+				resp.Exception = convert.ExceptionProto(&put.Exception)
+			}
+		}
+		return resp, nil
+	})
 }

@@ -2,8 +2,15 @@ package api
 
 import (
 	"context"
+	"crypto/rand"
 
+	"github.com/tidegate/tidegate/api/apierror"
+	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -57,11 +64,62 @@ func (s *qualificationService) GetQualification(_ context.Context, req *pb.GetQu
 	st := s.ctrl.State()
 	r, ok := st.Router(req.GetRouter())
 	if !ok {
-		return nil, &notFoundError{message: "there is no router " + convert.Quote(req.GetRouter())}
+		return nil, &apierror.NotFoundError{Message: "there is no router " + convert.Quote(req.GetRouter())}
 	}
 	return &pb.GetQualificationResponse{
 		Qualification: convert.QualificationProto(st, r, s.deps.Now()),
 		Checks:        convert.QualificationChecks(st, r),
 		Read:          s.readInfo(st),
 	}, nil
+}
+
+// sendCanaryResult reports the result of a canary trial to the leader: whether the one router that
+// got a mitigation's rules first accepted them. It logs an error if the report fails.
+func (s *Server) sendCanaryResult(ctx context.Context, result decide.CanaryRequest) {
+	req := &pb.ReportCanaryRequest{Id: convert.FormatID(result.ID), Router: result.Router, Borne: result.Accepted, Said: result.Said}
+	err := s.callLeaderAsMember(ctx, func(ctx context.Context, c pb.MemberServiceClient) error {
+		_, err := c.ReportCanary(ctx, req)
+		return err
+	}, func(ctx context.Context, m *memberService) error {
+		_, err := m.ReportCanary(ctx, req)
+		return err
+	})
+	if err != nil && ctx.Err() == nil {
+		s.log.WarnContext(ctx, "cannot report the canary result to the leader", "mitigation", req.GetId(), "error", err)
+	}
+}
+
+// ReportCanary records the result of a canary trial: whether the one router that got a mitigation's
+// rules first accepted them. It succeeds only on the leader.
+func (s *memberService) ReportCanary(ctx context.Context, req *pb.ReportCanaryRequest) (*pb.ReportCanaryResponse, error) {
+	c, err := authenticatedCaller(ctx)
+	if err != nil {
+		return nil, err
+	}
+	v := &convert.Violations{}
+	id := v.ParseMitigationID("id", req.GetId())
+	if err := v.Err(); err != nil {
+		return nil, err
+	}
+	out, err := s.ctrl.Write(ctx, controller.Command{
+		By: c.Principal(), RequestID: policy.RequestID("canary-" + rand.Text()), Reason: "result of the canary",
+		Request: &decide.CanaryRequest{ID: id, Router: req.GetRouter(), Accepted: req.GetBorne(), Said: req.GetSaid()},
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &pb.ReportCanaryResponse{Text: out.Decision.Verdict.Reason.Text}, apierror.RefusalError(out.Decision)
+}
+
+// skipCanaryReason returns the reason why a mitigation with an unusual match goes to all routers at
+// once, instead of to one canary router first. The result is "" if the match is not unusual or the
+// canary trial takes place.
+func (s *Server) skipCanaryReason(ctx context.Context, requested bool, match *flowspec.Match, action attack.Action) string {
+	if match == nil || !decide.Unusual(match, action) {
+		return ""
+	}
+	if c, ok := auth.CallerFrom(ctx); ok && requested && c.Role != auth.Customer {
+		return "requested by " + string(c.Principal())
+	}
+	return ""
 }

@@ -10,8 +10,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
+	"github.com/tidegate/tidegate/api/internal/delivery"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller"
@@ -71,7 +73,7 @@ func (s *Server) runRuleReporter(ctx context.Context) {
 
 // quarantineRule asks the leader to quarantine a rule that a router does not accept.
 func (s *Server) quarantineRule(ctx context.Context, k wanted.Withheld) error {
-	req := &pb.ConvictRuleRequest{Router: k.Router, Key: ruleKeyHex(k.Key), Said: k.Why}
+	req := &pb.ConvictRuleRequest{Router: k.Router, Key: delivery.RuleKeyHex(k.Key), Said: k.Why}
 	return s.callLeaderAsMember(ctx, func(ctx context.Context, c pb.MemberServiceClient) error {
 		_, err := c.ConvictRule(ctx, req)
 		return err
@@ -118,7 +120,7 @@ func (s *memberService) ConvictRule(ctx context.Context, req *pb.ConvictRuleRequ
 	if err != nil {
 		return nil, err
 	}
-	if err := refusalError(out.Decision); err != nil {
+	if err := apierror.RefusalError(out.Decision); err != nil {
 		return nil, err
 	}
 	return &pb.ConvictRuleResponse{Text: out.Decision.Verdict.Reason.Text}, nil
@@ -145,7 +147,7 @@ func (s *ruleService) ReleaseRules(ctx context.Context, req *pb.ReleaseRulesRequ
 		if err != nil {
 			return nil, err
 		}
-		if err := refusalError(out.Decision); err != nil {
+		if err := apierror.RefusalError(out.Decision); err != nil {
 			return nil, err
 		}
 		return &pb.ReleaseRulesResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/internal/detect/rollout"
 	"github.com/tidegate/tidegate/internal/incident/history"
@@ -51,7 +52,7 @@ func (s *rolloutService) GetTrial(_ context.Context, req *pb.GetTrialRequest) (*
 	st := s.ctrl.State()
 	for _, id := range req.GetCustomers() {
 		if _, known := st.Customer(inventory.CustomerID(id)); !known {
-			return nil, customerNotFound(st, id)
+			return nil, apierror.CustomerNotFound(st, id)
 		}
 	}
 	facts := rollout.Facts{

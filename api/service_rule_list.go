@@ -11,7 +11,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/internal/convert"
+	"github.com/tidegate/tidegate/api/internal/delivery"
+	"github.com/tidegate/tidegate/api/internal/limit"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller"
@@ -76,13 +79,13 @@ func (s *ruleService) parseRuleQuery(req *pb.ListRulesRequest) (ruleQuery, error
 	if only != 0 {
 		m, ok := st.Mitigation(only)
 		if !ok {
-			return q, mitigationNotFound(only)
+			return q, apierror.MitigationNotFound(only)
 		}
 		ms = append(ms, m)
 	}
 	if c := inventory.CustomerID(req.GetCustomer()); c != "" {
 		if _, ok := st.Customer(c); !ok {
-			return q, customerNotFound(st, string(c))
+			return q, apierror.CustomerNotFound(st, string(c))
 		}
 		if only == 0 {
 			ms = slices.Collect(st.ActiveOf(c))
@@ -162,13 +165,13 @@ func (s *ruleService) rulePage(ctx context.Context, q *ruleQuery, size int) (*pb
 	for _, n := range nodes {
 		// A node that still holds withdrawn rules may have truncated its response. End the page at
 		// the earliest truncation.
-		if n.truncatedAfter != "" && (part.Until == "" || n.truncatedAfter < part.Until) {
-			part.Until = n.truncatedAfter
+		if n.TruncatedAfter != "" && (part.Until == "" || n.TruncatedAfter < part.Until) {
+			part.Until = n.TruncatedAfter
 		}
 	}
 	st := s.ctrl.State() // Read the state again, so that it is as recent as the responses.
 	out := &pb.ListRulesResponse{
-		Silent: unreachableNodes(nodes), Read: s.readInfo(st), StillCarried: s.staleRuleNodesFromStatuses(nodes), NextPageToken: ruleKeyHex(part.Until),
+		Silent: unreachableNodes(nodes), Read: s.readInfo(st), StillCarried: s.staleRuleNodesFromStatuses(nodes), NextPageToken: delivery.RuleKeyHex(part.Until),
 		Reflectors: routeReflectors(st),
 	}
 	sessions, without := indexSessions(nodes), quarantinesByRule(st)
@@ -186,9 +189,9 @@ func (s *ruleService) rulePage(ctx context.Context, q *ruleQuery, size int) (*pb
 	if !q.filtered {
 		out.Rules = append(out.Rules, leftoverRules(sessions, q.router)...)
 	}
-	proven := newEvidenceIndex(nodes, s.deps.Now())
+	proven := delivery.NewEvidenceIndex(nodes, s.deps.Now())
 	for _, rule := range out.GetRules() {
-		proven.annotateRule(rule)
+		annotateRule(proven, rule)
 		if len(rule.GetEvidence()) > q.maxRouters {
 			summariseRule(st, rule)
 		}
@@ -198,7 +201,7 @@ func (s *ruleService) rulePage(ctx context.Context, q *ruleQuery, size int) (*pb
 		for r := range st.Routers() {
 			known = append(known, r.Name)
 		}
-		return nil, &notFoundError{message: fmt.Sprintf("there is no router %s; %s", convert.Quote(q.router), describeKnownNames("router", known))}
+		return nil, &apierror.NotFoundError{Message: fmt.Sprintf("there is no router %s; %s", convert.Quote(q.router), apierror.DescribeKnownNames("router", known))}
 	}
 	return out, nil
 }
@@ -254,7 +257,7 @@ func (q *ruleQuery) fitsInOneResponse(st *policy.State, nodes []controller.Membe
 				octets += state + len(to.Name) + len(n.ID)
 			}
 		}
-		if octets > maxResponseSize {
+		if octets > limit.MaxResponseSize {
 			return false
 		}
 	}
@@ -282,7 +285,7 @@ func (s *ruleService) allRules(ctx context.Context, q *ruleQuery) (*pb.ListRules
 		} else {
 			out.Rules = append(out.Rules, page.GetRules()...)
 		}
-		if octets > maxResponseSize {
+		if octets > limit.MaxResponseSize {
 			return nil, tooMany()
 		}
 		if page.GetNextPageToken() == "" {

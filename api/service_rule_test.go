@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidegate/tidegate/api/internal/delivery"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy"
@@ -41,7 +42,7 @@ func TestRuleProtoShowsActionForRouter(t *testing.T) {
 	for router, want := range map[string]string{
 		"": "dst 203.0.113.7/32 => discard", "edge1": "dst 203.0.113.7/32 => discard", "core1": "dst 203.0.113.7/32 => rate 8Mbps",
 	} {
-		if got := ruleProto(s, m.Key(), route, []nodeStatus{{}}, nil, router); got.GetRule() != want || want != "dst 203.0.113.7/32 => "+got.GetActions()[0] {
+		if got := ruleProto(s, m.Key(), route, []delivery.NodeStatus{{}}, nil, router); got.GetRule() != want || want != "dst 203.0.113.7/32 => "+got.GetActions()[0] {
 			t.Errorf("ruleProto(router %q) = %s with actions %q, want %s", router, got.GetRule(), got.GetActions(), want)
 		}
 	}
@@ -72,7 +73,7 @@ func TestRuleProtoShowsUpstreamsForRouter(t *testing.T) {
 		t.Fatal("Route() found nothing, want the upstream route")
 	}
 	for router, want := range map[string]string{"": "upstream transit-a, transit-b", "edge1": "upstream transit-a", "edge2": "upstream transit-b"} {
-		got := ruleProto(s, k, route, []nodeStatus{{}}, nil, router)
+		got := ruleProto(s, k, route, []delivery.NodeStatus{{}}, nil, router)
 		if got.GetRule() != "dst 203.0.113.7/32 => "+want || got.GetActions()[0] != want {
 			t.Errorf("ruleProto(router %q) = %s with actions %q, want the action %s", router, got.GetRule(), got.GetActions(), want)
 		}

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -63,14 +63,14 @@ func TestSignInLinkNeedsDirectCredentials(t *testing.T) {
 	} {
 		r, err := row.call()
 		if got[row.name] = r.GetUrl(); err != nil {
-			got[row.name] = status.Code(err).String() + " " + api.ErrorReason(err)
+			got[row.name] = status.Code(err).String() + " " + apierror.ErrorReason(err)
 		}
 	}
 	// A fake link names the node that issued it and the caller. It says "ends true" if the caller
 	// has a certificate with an expiry time.
 	if diff := cmp.Diff(map[string]string{
 		"leader": "n1 for operator/alice, ends true", "follower": "n2 for customer/uni-a/bob, ends true", "token": "n2 for viewer/eyes;token=eyes, ends false",
-		"somebody who is signed in": "FailedPrecondition " + api.ReasonNoProof, "forwarded": "FailedPrecondition " + api.ReasonNoProof,
+		"somebody who is signed in": "FailedPrecondition " + apierror.ReasonNoProof, "forwarded": "FailedPrecondition " + apierror.ReasonNoProof,
 	}, got); diff != "" {
 		t.Errorf("links (-want +got):\n%s", diff)
 	}
@@ -140,7 +140,7 @@ func TestRevokeSignInsStoresRevocation(t *testing.T) {
 		t.Errorf("RevokeSignIns(alice) = %v, %v; want a text and a stored revocation", r, err)
 	}
 	_, err = desk.RevokeSignIns(t.Context(), &pb.RevokeSignInsRequest{RequestId: "b", Reason: "left", Name: "a b"})
-	if f := api.FieldViolations(err); len(f) != 1 || f[0].GetField() != "name" {
+	if f := apierror.FieldViolations(err); len(f) != 1 || f[0].GetField() != "name" {
 		t.Errorf("RevokeSignIns(\"a b\") error = %v, want one violation of name", err)
 	}
 }

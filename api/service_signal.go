@@ -1,21 +1,27 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
+	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -185,8 +191,8 @@ func isNoLeaderError(err error) bool {
 	if err == nil {
 		return false
 	}
-	st, _ := statusOf(err)
-	return ErrorReason(st.Err()) == ReasonNoLeader
+	st, _ := apierror.StatusOf(err)
+	return apierror.ErrorReason(st.Err()) == apierror.ReasonNoLeader
 }
 
 // isCallerError reports whether err is due to the caller, through cancellation, missing permission
@@ -195,7 +201,7 @@ func isCallerError(ctx context.Context, err error) bool {
 	if ctx.Err() != nil {
 		return true
 	}
-	st, _ := statusOf(err)
+	st, _ := apierror.StatusOf(err)
 	switch st.Code() {
 	case codes.PermissionDenied, codes.Unauthenticated, codes.InvalidArgument:
 		return true
@@ -208,19 +214,19 @@ func isCallerError(ctx context.Context, err error) bool {
 // already have been evaluated, but resending them is safe because (source, attack_id, seq)
 // identifies duplicates.
 func (s *signalService) setRetryVerdicts(ctx context.Context, err error, indexes []int, out []*pb.Verdict) {
-	st, known := statusOf(err)
-	text, code := st.Message(), ErrorReason(st.Err())
+	st, known := apierror.StatusOf(err)
+	text, code := st.Message(), apierror.ErrorReason(st.Err())
 	if !known {
 		s.log.ErrorContext(ctx, "cannot evaluate signals", "error", err)
 	}
 	if code == "" {
-		code = ReasonNoLeader
+		code = apierror.ReasonNoLeader
 		if st.Code() == codes.Internal || st.Code() == codes.Unknown {
 			code = string(reason.Internal)
 		}
 	}
-	after := defaultRetryDelay
-	if code == ReasonNoLeader {
+	after := apierror.DefaultRetryDelay
+	if code == apierror.ReasonNoLeader {
 		after = noLeaderRetryDelay
 	}
 	for _, i := range indexes {
@@ -283,7 +289,7 @@ func (s *signalService) Preview(ctx context.Context, req *pb.SignalServicePrevie
 			return nil, err
 		}
 		if len(d.Violations) > 0 {
-			return nil, refusalError(d)
+			return nil, apierror.RefusalError(d)
 		}
 		st := s.ctrl.State()
 		out := &pb.SignalServicePreviewResponse{Verdict: convert.VerdictProto(d.Verdict), Read: s.readInfoAt(st, index)}
@@ -320,4 +326,67 @@ func MalformedVerdict(list []reason.Violation) *pb.Verdict {
 		Text:       reason.Sentence(list),
 		Violations: convert.ViolationsProto(list),
 	}
+}
+
+// enforceObserveMode returns the signals with the field Drill set on those whose targets are in
+// observe mode, so that they start no mitigation. A collector with the current inventory would have
+// sent them that way. It updates the argument facts to match.
+//
+// The mode is a setting of the built-in detector, so other detectors' signals are unchanged. The
+// input slice is not modified, and a follower forwards the original signals.
+func (s *signalService) enforceObserveMode(detector string, signals []attack.Signal, facts []incident.Facts) []attack.Signal {
+	if !s.deps.Collectors.HasDetector(detector) {
+		return signals
+	}
+	state := s.ctrl.State()
+	signals = slices.Clone(signals)
+	observed := func(target netip.Prefix) bool {
+		return detectionMode(state, detector, target) == inventory.DetectionObserve
+	}
+	for i := range signals {
+		signal := &signals[i]
+		if !signal.Drill && signal.Kind != attack.SignalEnd && slices.ContainsFunc(signal.Targets, observed) {
+			signal.Drill = true
+			facts[i].ObserveMode = true
+		}
+	}
+	return signals
+}
+
+// detectionMode returns the detection mode of the target's customer, or else that of the detector.
+// It returns "" if neither has a mode.
+func detectionMode(state *policy.State, detector string, target netip.Prefix) inventory.DetectionMode {
+	mode := state.DetectorMode(detector)
+	_, customer, ok := state.Owner(target)
+	if link, onLink := linkContaining(state, target); onLink {
+		customer, ok = state.Customer(inventory.CustomerID(link.Name))
+	}
+	if ok {
+		mode = cmp.Or(state.CustomerMode(customer), mode)
+	}
+	return mode
+}
+
+// ListTargets returns one page of the inventory data that the calling detector needs. If the
+// request sets TransitsOnly, it returns the leader's loads of the transit circuits instead.
+func (s *signalService) ListTargets(ctx context.Context, req *pb.ListTargetsRequest) (*pb.ListTargetsResponse, error) {
+	by, err := authenticatedCaller(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if req.GetTransitsOnly() {
+		const method = pb.SignalService_ListTargets_FullMethodName
+		return runOnLeader(ctx, s.Server, method, req, func(context.Context) (*pb.ListTargetsResponse, error) {
+			return &pb.ListTargetsResponse{Transits: s.transitLoads(s.ctrl.State())}, nil
+		})
+	}
+	if behind := s.ctrl.Status().Behind; behind != "" {
+		// An error makes even older collectors, which ignore the Stale field, try the next node.
+		return nil, status.Error(codes.Unavailable, "cannot list targets on this node: "+behind)
+	}
+	state := s.ctrl.State()
+	page := convert.Targets(state, by.Name, req.GetPageToken())
+	page.Index = uint64(state.Index())
+	page.Stale = len(Unready(s.ctrl, &wanted.Status{})) > 0
+	return page, nil
 }

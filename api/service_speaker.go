@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy"
@@ -67,7 +68,7 @@ func (s *memberService) WantedRoutes(ctx context.Context, req *pb.WantedRoutesRe
 	nodeState := s.ctrl.Status()
 	following := nodeState.Serving && nodeState.CaughtUp && !nodeState.Differs
 	if !following || nodeState.Removed != "" {
-		return nil, WithReason(codes.FailedPrecondition, ReasonStopped, "this node is not in sync with the cluster: try another node").Err()
+		return nil, apierror.WithReason(codes.FailedPrecondition, apierror.ReasonStopped, "this node is not in sync with the cluster: try another node").Err()
 	}
 	s.speakers.recordReport(c.Name, speakerReport{policy.Index(req.GetRevision()), req.GetAnnounced(), s.deps.Elapsed(), req.GetUnconfirmed()})
 	st := s.ctrl.State()

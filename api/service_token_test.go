@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/rest"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -255,7 +256,7 @@ func TestPerTokenRateLimitIsEnforced(t *testing.T) {
 			break
 		}
 	}
-	if status.Code(last) != codes.ResourceExhausted || api.ErrorReason(last) != api.ReasonRateLimited {
+	if status.Code(last) != codes.ResourceExhausted || apierror.ErrorReason(last) != apierror.ReasonRateLimited {
 		t.Errorf("last error = %v, want ResourceExhausted with reason rate_limited", last)
 	}
 }

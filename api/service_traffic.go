@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/incident/history"
@@ -158,10 +159,10 @@ func parseTrafficSelector(v *convert.Violations, st *policy.State, req interface
 	}
 	customer = inventory.CustomerID(req.GetCustomer())
 	if _, ok := st.Customer(customer); customer != "" && !ok {
-		return "", 0, customerNotFound(st, req.GetCustomer())
+		return "", 0, apierror.CustomerNotFound(st, req.GetCustomer())
 	}
 	if _, ok := st.Mitigation(mitigation); mitigation != 0 && !ok {
-		return "", 0, mitigationNotFound(mitigation)
+		return "", 0, apierror.MitigationNotFound(mitigation)
 	}
 	return customer, mitigation, nil
 }

@@ -4,18 +4,22 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
+	"github.com/tidegate/tidegate/api/internal/delivery"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/internal/monitor/upstream"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -100,7 +104,7 @@ func findUpstream(st *policy.State, name string) (*inventory.Upstream, error) {
 		}
 		known = append(known, u.Name)
 	}
-	return nil, &notFoundError{message: fmt.Sprintf("there is no upstream %s; %s", convert.Quote(name), describeKnownNames("upstream", known))}
+	return nil, &apierror.NotFoundError{Message: fmt.Sprintf("there is no upstream %s; %s", convert.Quote(name), apierror.DescribeKnownNames("upstream", known))}
 }
 
 // ListUpstreams returns the leader's status of all upstreams. If the leader does not respond, it
@@ -128,7 +132,7 @@ func (s *upstreamService) upstreamStatuses(ctx context.Context, loads []policy.L
 	if len(all) == 0 {
 		return out
 	}
-	asked, peers := upstream.RequestedRoutes(st), collectSessions(s.queryAllNodes(ctx, wanted.Part{}))
+	asked, peers := upstream.RequestedRoutes(st), delivery.CollectSessions(s.queryAllNodes(ctx, wanted.Part{}))
 	for _, u := range all {
 		one := &pb.UpstreamStatus{
 			Name: u.Name, Asn: uint32(u.ASN), CapacityBitsPerSecond: 8 * float64(u.Capacity), Routes: uint32(len(asked[u.Name])),
@@ -164,14 +168,14 @@ func (s *upstreamService) upstreamStatuses(ctx context.Context, loads []policy.L
 			if slices.ContainsFunc(one.GetSessions(), func(s *pb.UpstreamSession) bool { return s.GetRouter() == r.Router }) {
 				continue // The router is listed once for each of its sessions with the provider.
 			}
-			session := upstreamSessionProto(r.Router, peers.byRouter[r.Router])
+			session := upstreamSessionProto(r.Router, peers.ByRouter[r.Router])
 			if len(session.GetNodes()) == 0 {
 				cautions = append(cautions, "no node has a session with "+r.Router+", so it passes no routes to the upstream")
 			}
 			one.Sessions = append(one.Sessions, session)
 		}
 		for _, r := range st.ProviderRouters(u) {
-			peer, problems := providerPeerStatus(st, r, peers.byRouter[r.Name])
+			peer, problems := providerPeerStatus(st, r, peers.ByRouter[r.Name])
 			one.Flowspec = append(one.Flowspec, peer)
 			cautions = append(cautions, problems...)
 		}
@@ -243,4 +247,46 @@ func upstreamRouteProto(r upstream.Route) *pb.UpstreamRoute {
 		out.Mitigations = append(out.Mitigations, convert.FormatID(m.ID))
 	}
 	return out
+}
+
+// addProviderAdviceToRefusal rewrites the refusal of a mitigation for protected addresses if the flood on them
+// fills a transit circuit. The usual text advises an access list, which would be behind that
+// circuit. Customers keep the usual text, because they must not learn about the circuit.
+func (s *Server) addProviderAdviceToRefusal(ctx context.Context, verdict *pb.Verdict, order decide.Request) {
+	start, starts := order.(*decide.StartRequest)
+	by, _ := auth.CallerFrom(ctx)
+	if !starts || by.Role == auth.Customer || verdict.GetCode() != string(reason.TargetProtected) {
+		return
+	}
+	if upstream := s.deps.Traffic.FullUpstreamFor(s.ctrl.State(), start.Targets, s.deps.Now()); upstream != "" {
+		verdict.Text = "protected addresses get no rule or blackhole, and the transit circuit is full. " + incident.ProviderRequestAdvice(upstream)
+	}
+}
+
+// warnOfFullCircuit adds a caution to the verdict on a signal if its text advises an access list
+// behind a full circuit. The text itself must stay, because detectors and policy tests may match it.
+func (s *Server) warnOfFullCircuit(by auth.Caller, verdict *pb.Verdict, targets []netip.Prefix) {
+	isFull := func(in *pb.Incident) bool { return in.GetCircuit().GetFull() }
+	if by.Role == auth.Customer || !slices.ContainsFunc(s.deps.Traffic.CircuitIncidents(), isFull) || format.WithoutACLAdvice(verdict.GetText()) == verdict.GetText() {
+		return
+	}
+	if upstream := s.deps.Traffic.FullUpstreamFor(s.ctrl.State(), targets, s.deps.Now()); upstream != "" {
+		verdict.Caution = "the transit circuit is full. " + incident.ProviderRequestAdvice(upstream)
+	}
+}
+
+type scrubberService struct {
+	pb.UnimplementedScrubberServiceServer
+	*Server
+}
+
+// ListScrubbers returns the status of all scrubbers. It reads the replicated state, so any node can
+// serve it.
+func (s *scrubberService) ListScrubbers(context.Context, *pb.ListScrubbersRequest) (*pb.ListScrubbersResponse, error) {
+	st := s.ctrl.State()
+	out := &pb.ListScrubbersResponse{Read: s.readInfo(st)}
+	for d := range st.Scrubbers() {
+		out.Scrubbers = append(out.Scrubbers, convert.ScrubberStatusProto(d, st.ScrubberReport(d, s.deps.Now())))
+	}
+	return out, nil
 }

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/api/internal/convert"
+	"github.com/tidegate/tidegate/api/internal/delivery"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/internal/lib/format"
@@ -122,7 +123,7 @@ func customerPartsOfMergedRules(st *policy.State, customer string) []*pb.MergedC
 
 // providerSessionStates returns the states of a rule that speakers report for their sessions with
 // provider routers. If router is not empty, it considers only that router.
-func providerSessionStates(st *policy.State, nodes []nodeStatus, known map[sessionKey]*pb.RuleOnSession, router string) []*pb.RuleOnSession {
+func providerSessionStates(st *policy.State, nodes []delivery.NodeStatus, known map[sessionKey]*pb.RuleOnSession, router string) []*pb.RuleOnSession {
 	if st.OffloadedCount() == 0 {
 		return nil
 	}
@@ -132,7 +133,7 @@ func providerSessionStates(st *policy.State, nodes []nodeStatus, known map[sessi
 			continue
 		}
 		for _, n := range nodes {
-			if known[sessionKey{n.member.ID, r.Name}] != nil {
+			if known[sessionKey{n.Member.ID, r.Name}] != nil {
 				rows = append(rows, ruleStateOnSession(n, r.Name, known))
 			}
 		}

@@ -35,7 +35,7 @@ func (s *mitigationService) Watch(req *pb.WatchRequest, stream grpc.ServerStream
 		updated := s.ctrl.Updated()
 		began := s.deps.Elapsed()
 		due := w.pollChanges(s.ctrl.State())
-		pause := time.NewTimer((s.deps.Elapsed() - began) * time.Duration(watchPauseFactor*s.limiter.openStreamCount(by)))
+		pause := time.NewTimer((s.deps.Elapsed() - began) * time.Duration(watchPauseFactor*s.limiter.OpenStreamCount(by)))
 		for _, id := range due {
 			// Read the state again for each message, so that a slow reader does not keep an old
 			// State in memory.

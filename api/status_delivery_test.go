@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/tidegate/tidegate/api/internal/delivery"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller"
@@ -113,7 +114,7 @@ func TestServerExplainsWhyNoRouterEnforcesMitigation(t *testing.T) {
 			t.Fatal(err)
 		}
 		if row.bypassed {
-			said := &pb.RuleEvidence{Key: ruleKeyHex(key), State: pb.EvidenceState_EVIDENCE_STATE_REFUSED, Detail: "a flowtable"}
+			said := &pb.RuleEvidence{Key: delivery.RuleKeyHex(key), State: pb.EvidenceState_EVIDENCE_STATE_REFUSED, Detail: "a flowtable"}
 			if err := s.routerCounters.Put("edge1", &pb.ReportEvidenceRequest{Rules: []*pb.RuleEvidence{said}}, s.deps.Elapsed()); err != nil {
 				t.Fatal(err)
 			}
@@ -156,7 +157,7 @@ func TestServerExplainsWhyNoRouterEnforcesMitigation(t *testing.T) {
 		write(&decide.StartRequest{Targets: []netip.Prefix{target}, Match: match, Action: m.Action, Lifetime: time.Hour})
 		doubtful, _ := c.State().Mitigation(policy.MitigationID(3 + i))
 		for state, want := range map[pb.EvidenceState]int{pb.EvidenceState_EVIDENCE_STATE_REFUSED: 1, pb.EvidenceState_EVIDENCE_STATE_INSTALLED: 0} {
-			said := &pb.RuleEvidence{Key: ruleKeyHex(doubtful.Keys()[0]), State: state}
+			said := &pb.RuleEvidence{Key: delivery.RuleKeyHex(doubtful.Keys()[0]), State: state}
 			if err := s.routerCounters.Put("edge1", &pb.ReportEvidenceRequest{Rules: []*pb.RuleEvidence{said}}, s.deps.Elapsed()); err != nil {
 				t.Fatal(err)
 			}

@@ -8,40 +8,29 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/api/internal/convert"
+	"github.com/tidegate/tidegate/api/internal/delivery"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/policy"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// This file finds stale rules: rules that were withdrawn but that routers may still hold. Each
-// result is a carrier (pb.Carrier), which names the announcing node, the affected routers, and the
-// time by which the rules will be gone. A node is a carrier if its speaker is not known to have
-// applied the withdrawal, or if a router has not acknowledged it.
-
-// staleRules describes rules that routers should no longer hold.
-type staleRules struct {
-	routers []string // routers that received the rules
-	// until is the time by which a speaker that never learns of the change withdraws the rules.
-	until time.Time
-}
-
 // staleRulesOf returns which routers received the rules of ms, and by when those rules are
 // withdrawn at the latest.
-func (s *Server) staleRulesOf(ms []*policy.Mitigation) staleRules {
-	out := staleRules{routers: routersReceiving(s.ctrl.State(), ms)}
+func (s *Server) staleRulesOf(ms []*policy.Mitigation) delivery.StaleRules {
+	out := delivery.StaleRules{Routers: delivery.RoutersReceiving(s.ctrl.State(), ms)}
 	for _, m := range ms {
-		out.until = maxTime(out.until, s.ctrl.GoneAtLatest(m))
+		out.Until = maxTime(out.Until, s.ctrl.GoneAtLatest(m))
 	}
 	return out
 }
 
 // worstCaseStaleRules returns the worst case for use when the stale rules are unknown: every router
 // has received them, and they last as long as a partitioned node keeps announcing.
-func (s *Server) worstCaseStaleRules() staleRules {
-	out := staleRules{until: s.ctrl.SilentAtLatest()}
+func (s *Server) worstCaseStaleRules() delivery.StaleRules {
+	out := delivery.StaleRules{Until: s.ctrl.SilentAtLatest()}
 	for r := range s.ctrl.State().Routers() {
-		out.routers = append(out.routers, r.Name)
+		out.Routers = append(out.Routers, r.Name)
 	}
 	return out
 }
@@ -49,7 +38,7 @@ func (s *Server) worstCaseStaleRules() staleRules {
 // staleRulesOfAllMitigations returns the worst case for the rules of all stored mitigations,
 // including ended ones, because a node that was partitioned earlier may still announce any of them.
 // It returns the zero value if none of them can still be announced.
-func (s *Server) staleRulesOfAllMitigations() staleRules {
+func (s *Server) staleRulesOfAllMitigations() delivery.StaleRules {
 	st, until := s.ctrl.State(), time.Time{}
 	for m := range st.Mitigations() {
 		if !m.NeverAnnounced() {
@@ -57,9 +46,9 @@ func (s *Server) staleRulesOfAllMitigations() staleRules {
 		}
 	}
 	if !until.After(st.At()) {
-		return staleRules{}
+		return delivery.StaleRules{}
 	}
-	return staleRules{s.worstCaseStaleRules().routers, until}
+	return delivery.StaleRules{Routers: s.worstCaseStaleRules().Routers, Until: until}
 }
 
 // staleRuleNodesAfterWrite returns the nodes that may still announce rules which a write has withdrawn.
@@ -76,7 +65,7 @@ func (s *Server) staleRuleNodesAfterWrite(ctx context.Context, out *controller.O
 // staleRuleNodesAfterEntry waits up to StatusTimeout for every node's speaker to apply a log entry and
 // for the routers to acknowledge the resulting updates. It returns the nodes and routers that have
 // not done so, and may therefore still hold the stale rules.
-func (s *Server) staleRuleNodesAfterEntry(ctx context.Context, rules staleRules, entry policy.Index) []*pb.Carrier {
+func (s *Server) staleRuleNodesAfterEntry(ctx context.Context, rules delivery.StaleRules, entry policy.Index) []*pb.Carrier {
 	unconfirmed := func(u *pb.UnconfirmedSession) bool { return policy.Index(u.GetRevision()) < entry }
 	return s.collectStaleRuleNodes(ctx, rules, func(ctx context.Context, m controller.Member) []*pb.Carrier {
 		return s.waitForSpeakerEntry(ctx, m, entry, rules, unconfirmed)
@@ -86,7 +75,7 @@ func (s *Server) staleRuleNodesAfterEntry(ctx context.Context, rules staleRules,
 // laggingStaleRuleNodes returns the nodes that may announce stale rules because their speakers are not
 // currently following the cluster. For the other nodes, it returns the unconfirmed sessions that
 // pass the filter selects.
-func (s *Server) laggingStaleRuleNodes(ctx context.Context, rules staleRules, selects sessionFilter) []*pb.Carrier {
+func (s *Server) laggingStaleRuleNodes(ctx context.Context, rules delivery.StaleRules, selects delivery.SessionFilter) []*pb.Carrier {
 	entry := s.ctrl.State().Index()
 	return s.collectStaleRuleNodes(ctx, rules, func(ctx context.Context, m controller.Member) []*pb.Carrier {
 		if w, ok := s.speakers.lastReport(m.ID); ok && s.deps.Elapsed()-w.receivedAt <= maxSpeakerReportAge {
@@ -99,8 +88,8 @@ func (s *Server) laggingStaleRuleNodes(ctx context.Context, rules staleRules, se
 // collectStaleRuleNodes finds the nodes that may still announce stale rules. It calls the function check
 // for all members concurrently, and appends the removed members that may still announce routes. It
 // returns nil if no router received the rules.
-func (s *Server) collectStaleRuleNodes(ctx context.Context, rules staleRules, check func(context.Context, controller.Member) []*pb.Carrier) []*pb.Carrier {
-	if len(rules.routers) == 0 {
+func (s *Server) collectStaleRuleNodes(ctx context.Context, rules delivery.StaleRules, check func(context.Context, controller.Member) []*pb.Carrier) []*pb.Carrier {
+	if len(rules.Routers) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.StatusTimeout)
@@ -120,20 +109,20 @@ func (s *Server) collectStaleRuleNodes(ctx context.Context, rules staleRules, ch
 // ctx ends. It also waits for selected sessions whose acknowledgement is still in transit. If the
 // speaker lacks the entry, the result reports the whole node as a carrier of stale rules. Otherwise
 // it reports the selected sessions that are unconfirmed.
-func (s *Server) waitForSpeakerEntry(ctx context.Context, m controller.Member, entry policy.Index, rules staleRules, selects sessionFilter) []*pb.Carrier {
+func (s *Server) waitForSpeakerEntry(ctx context.Context, m controller.Member, entry policy.Index, rules delivery.StaleRules, selects delivery.SessionFilter) []*pb.Carrier {
 	inTransit := func(u *pb.UnconfirmedSession) bool {
 		pending := !u.GetOverdue() && policy.Index(u.GetRevision()) < entry
-		return pending && selects(u) && slices.Contains(rules.routers, u.GetRouter())
+		return pending && selects(u) && slices.Contains(rules.Routers, u.GetRouter())
 	}
-	last, self := nodeStatus{member: m}, m.ID == s.ctrl.Status().NodeID
+	last, self := delivery.NodeStatus{Member: m}, m.ID == s.ctrl.Status().NodeID
 	for pause := time.Millisecond; ; pause = min(4*pause, maxEntryPollInterval) {
 		if self {
 			last = newNodeStatus(m, s.localStatus(wanted.Part{}))
-		} else if a := s.queryNode(ctx, m, wanted.Part{}); a.node != nil || last.node == nil {
+		} else if a := s.queryNode(ctx, m, wanted.Part{}); a.Node != nil || last.Node == nil {
 			// An earlier response is more informative than a timeout, so keep it.
 			last = a
 		}
-		sessions, has := last.speaker.GetUnconfirmed(), policy.Index(last.speaker.GetRevision()) >= entry
+		sessions, has := last.Speaker.GetUnconfirmed(), policy.Index(last.Speaker.GetRevision()) >= entry
 		if w, ok := s.speakers.lastReport(m.ID); !has && ok && w.index >= entry {
 			// The member's controller may be down while its speaker still reports to this node.
 			sessions, has = w.unconfirmed, true
@@ -156,74 +145,55 @@ func (s *Server) waitForSpeakerEntry(ctx context.Context, m controller.Member, e
 
 // staleRuleNodesFromStatuses returns the nodes that may still announce stale rules, judging only by the
 // given node statuses and the speakers' latest reports. It neither waits nor queries.
-func (s *Server) staleRuleNodesFromStatuses(nodes []nodeStatus) []*pb.Carrier {
+func (s *Server) staleRuleNodesFromStatuses(nodes []delivery.NodeStatus) []*pb.Carrier {
 	rules := s.worstCaseStaleRules()
-	if len(rules.routers) == 0 {
+	if len(rules.Routers) == 0 {
 		return nil
 	}
 	var out []*pb.Carrier
 	for i := range nodes {
 		n := &nodes[i]
-		w, heard := s.speakers.lastReport(n.member.ID)
+		w, heard := s.speakers.lastReport(n.Member.ID)
 		silentFor := s.deps.Elapsed() - w.receivedAt
 		switch {
-		case n.speaker.GetRevision() != 0:
-			out = append(out, s.staleRuleReportsForSessions(n.member.ID, n.speaker.GetUnconfirmed(), rules, isAckOverdue)...)
+		case n.Speaker.GetRevision() != 0:
+			out = append(out, s.staleRuleReportsForSessions(n.Member.ID, n.Speaker.GetUnconfirmed(), rules, delivery.IsAckOverdue)...)
 		case heard && silentFor <= maxSpeakerReportAge:
-			out = append(out, s.staleRuleReportsForSessions(n.member.ID, w.unconfirmed, rules, isAckOverdue)...)
+			out = append(out, s.staleRuleReportsForSessions(n.Member.ID, w.unconfirmed, rules, delivery.IsAckOverdue)...)
 		// The controller is running, but its speaker does not respond.
-		case n.node.GetUnready() != "" && n.node.GetLeaseRemaining().AsDuration() > 0,
-			w.announced > 0 && rules.until.Add(-silentFor).After(s.ctrl.State().At()):
+		case n.Node.GetUnready() != "" && n.Node.GetLeaseRemaining().AsDuration() > 0,
+			w.announced > 0 && rules.Until.Add(-silentFor).After(s.ctrl.State().At()):
 			out = append(out, s.staleRuleReportForNode(n, rules))
 		}
 	}
 	return append(out, s.removedMembersWithStaleRules()...)
 }
 
-// maxRestartTime and defaultHoldTime mirror the BGP speaker's maximum graceful restart time and
-// default hold time.
-const (
-	maxRestartTime  = time.Minute
-	defaultHoldTime = 30 * time.Second
-)
-
 // staleRuleReportForNode returns the report that a node may still announce stale rules, for a node whose
 // speaker is not known to have applied their withdrawal.
-func (s *Server) staleRuleReportForNode(n *nodeStatus, rules staleRules) *pb.Carrier {
-	st, detail := s.ctrl.State(), n.describeUnreachable()
-	if n.node != nil {
-		detail = joinTextAndReason("has not applied the cluster's latest changes", n.node.GetUnready())
+func (s *Server) staleRuleReportForNode(n *delivery.NodeStatus, rules delivery.StaleRules) *pb.Carrier {
+	st, detail := s.ctrl.State(), n.DescribeUnreachable()
+	if n.Node != nil {
+		detail = joinTextAndReason("has not applied the cluster's latest changes", n.Node.GetUnready())
 	}
 	for r := range st.Routers() {
 		// A hung speaker withdraws nothing, so the rules remain until the router's hold and restart
 		// timers expire.
-		if slices.Contains(rules.routers, r.Name) {
-			rules.until = maxTime(rules.until, st.At().Add(cmp.Or(r.HoldTime, defaultHoldTime)+maxRestartTime))
+		if slices.Contains(rules.Routers, r.Name) {
+			rules.Until = maxTime(rules.Until, st.At().Add(cmp.Or(r.HoldTime, delivery.DefaultHoldTime)+delivery.MaxRestartTime))
 		}
 	}
-	return &pb.Carrier{Node: n.member.ID, Routers: rules.routers, Detail: detail, Until: convert.TimeProto(rules.until)}
-}
-
-type sessionFilter func(*pb.UnconfirmedSession) bool
-
-// isAckOverdue reports whether a session's acknowledgement is overdue, so that its router may still
-// hold withdrawn rules.
-func isAckOverdue(u *pb.UnconfirmedSession) bool { return u.GetOverdue() }
-
-// isAckOverdueOrSessionDown reports whether a session is overdue or not established, so that it would not
-// deliver a withdrawal now.
-func isAckOverdueOrSessionDown(u *pb.UnconfirmedSession) bool {
-	return u.GetOverdue() || u.GetState() != string(wanted.SessionEstablished)
+	return &pb.Carrier{Node: n.Member.ID, Routers: rules.Routers, Detail: detail, Until: convert.TimeProto(rules.Until)}
 }
 
 // staleRuleReportsForSessions returns reports of the routers that may still hold stale rules from a node, for
 // the unconfirmed sessions that pass the filter selects. Sessions with the same problem share one
 // report.
-func (s *Server) staleRuleReportsForSessions(node string, sessions []*pb.UnconfirmedSession, rules staleRules, selects sessionFilter) []*pb.Carrier {
+func (s *Server) staleRuleReportsForSessions(node string, sessions []*pb.UnconfirmedSession, rules delivery.StaleRules, selects delivery.SessionFilter) []*pb.Carrier {
 	var out []*pb.Carrier
 	now := maxTime(s.ctrl.State().At(), s.deps.Now())
 	for _, u := range sessions {
-		if !selects(u) || !slices.Contains(rules.routers, u.GetRouter()) {
+		if !selects(u) || !slices.Contains(rules.Routers, u.GetRouter()) {
 			continue
 		}
 		detail := "has lost a BGP session, and the router may keep its routes"
@@ -244,18 +214,6 @@ func (s *Server) staleRuleReportsForSessions(node string, sessions []*pb.Unconfi
 	return out
 }
 
-// UnconfirmedProto returns the API form of a speaker's unconfirmed sessions, that is, sessions
-// whose routers may still hold withdrawn routes.
-func UnconfirmedProto(sessions []wanted.Unconfirmed) []*pb.UnconfirmedSession {
-	var out []*pb.UnconfirmedSession
-	for _, u := range sessions {
-		out = append(out, &pb.UnconfirmedSession{
-			Router: u.Router, State: string(u.State), Revision: u.Revision, Remaining: convert.DurationProto(u.Remaining), Overdue: u.Overdue,
-		})
-	}
-	return out
-}
-
 // removedMembersWithStaleRules returns the removed members that have not confirmed the withdrawal of all
 // their routes and may still be announcing them.
 func (s *Server) removedMembersWithStaleRules() []*pb.Carrier {
@@ -266,7 +224,7 @@ func (s *Server) removedMembersWithStaleRules() []*pb.Carrier {
 		if w, ok := s.speakers.lastReport(m.Name); ok && w.announced == 0 || !st.At().Before(until) {
 			continue
 		}
-		if routers := s.worstCaseStaleRules().routers; len(routers) > 0 {
+		if routers := s.worstCaseStaleRules().Routers; len(routers) > 0 {
 			out = append(out, &pb.Carrier{
 				Node: m.Name, Routers: routers, Until: convert.TimeProto(until),
 				Detail: "was removed at " + m.Removed.UTC().Format(time.RFC3339) + " and has not confirmed that it withdrew all its routes",
@@ -274,24 +232,4 @@ func (s *Server) removedMembersWithStaleRules() []*pb.Carrier {
 		}
 	}
 	return out
-}
-
-// routersReceiving returns the sorted names of the routers that receive a rule of ms, including the
-// rules of earlier escalation steps that remain in force and those offloaded to providers.
-func routersReceiving(st *policy.State, ms []*policy.Mitigation) []string {
-	var out []string
-	for _, m := range ms {
-		for _, name := range m.OffloadedTo() {
-			if u, ok := st.Upstream(name); ok {
-				out = append(out, u.FlowSpec...)
-			}
-		}
-		for step := range m.InForce {
-			for _, r := range convert.ReceivingRouters(st, step.Action.RouteKind(), step.Reach(), step.Family()) {
-				out = append(out, r.Name)
-			}
-		}
-	}
-	slices.Sort(out)
-	return slices.Compact(out)
 }

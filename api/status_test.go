@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
@@ -122,7 +122,7 @@ func TestListRulesShowsStateOnEverySession(t *testing.T) {
 		t.Errorf("ListRules(unknown router) error = %v, want NotFound with %q", err, want)
 	}
 	_, err = client.ListRules(t.Context(), &pb.ListRulesRequest{Mitigation: "M99"})
-	if status.Code(err) != codes.NotFound || api.ErrorReason(err) != string(reason.UnknownMitigation) {
+	if status.Code(err) != codes.NotFound || apierror.ErrorReason(err) != string(reason.UnknownMitigation) {
 		t.Errorf("ListRules(M99) error = %v, want NotFound with reason %s", err, reason.UnknownMitigation)
 	}
 	peers, err := client.ListPeers(t.Context(), &pb.ListPeersRequest{})

@@ -66,34 +66,14 @@ func TestMemberProbesRecordLastResponse(t *testing.T) {
 		time.Sleep(time.Minute)
 		// The probes run every 2 s and n2 was cut off after 5 s, so it last responded after 4 s.
 		nodes := s.queryAllNodes(ctx, wanted.Part{})
-		if got, want := nodes[1].lastResponse.Sub(start), 4*time.Second; got != want {
+		if got, want := nodes[1].LastResponse.Sub(start), 4*time.Second; got != want {
 			t.Errorf("last response of n2 = %s after the start, want %s", got, want)
 		}
-		if got, want := nodes[1].describeUnreachable(), "does not answer (the connection was refused); it last answered at "+start.Add(4*time.Second).UTC().Format(time.RFC3339); got != want {
+		if got, want := nodes[1].DescribeUnreachable(), "does not answer (the connection was refused); it last answered at "+start.Add(4*time.Second).UTC().Format(time.RFC3339); got != want {
 			t.Errorf("describeUnreachable() for n2 = %q, want %q", got, want)
 		}
-		if !nodes[2].lastResponse.IsZero() {
-			t.Errorf("last response of n3 = %s, want zero because it never responded", nodes[2].lastResponse)
+		if !nodes[2].LastResponse.IsZero() {
+			t.Errorf("last response of n3 = %s, want zero because it never responded", nodes[2].LastResponse)
 		}
 	})
-}
-
-// TestDescribeCallFailure checks the short description that describeCallFailure returns for each
-// kind of transport error.
-func TestDescribeCallFailure(t *testing.T) {
-	for text, want := range map[string]string{
-		"authentication handshake failed: EOF":             "the connection broke",
-		"authentication handshake failed: i/o timeout":     "no answer in time",
-		"transport: authentication handshake failed: x509": "TLS handshake failed: one side rejected the other's certificate",
-		"dial tcp 192.0.2.1:1: i/o timeout":                "no answer in time",
-		"connect: no route to host":                        "no route to host",
-		"error reading from server: EOF":                   "the connection broke",
-	} {
-		if got := describeCallFailure(t.Context(), status.Error(codes.Unavailable, text)); got != want {
-			t.Errorf("describeCallFailure(%q) = %q, want %q", text, got, want)
-		}
-	}
-	if got, want := describeCallFailure(t.Context(), status.Error(codes.Internal, "x")), "the call failed with Internal"; got != want {
-		t.Errorf("describeCallFailure(Internal) = %q, want %q", got, want)
-	}
 }

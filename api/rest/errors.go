@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/internal/config/spelling"
 )
 
@@ -28,7 +28,7 @@ func WriteError(w http.ResponseWriter, st *status.Status) {
 	}
 	h.Set("Content-Type", "application/json")
 	code := runtime.HTTPStatusFromCode(st.Code())
-	if api.ErrorReason(st.Err()) == api.ReasonTooLarge && st.Code() == codes.InvalidArgument {
+	if apierror.ErrorReason(st.Err()) == apierror.ReasonTooLarge && st.Code() == codes.InvalidArgument {
 		code = http.StatusRequestEntityTooLarge
 	}
 	for _, d := range st.Details() {
@@ -95,20 +95,20 @@ func addFieldDetails(st *status.Status) *status.Status {
 		field = m[1]
 	}
 	text = regexp.MustCompile(parseErrorPattern).ReplaceAllString(text, "$1 is not a valid value")
-	return api.Malformed(field, text, "see "+OpenAPIPath+" for the valid fields")
+	return apierror.Malformed(field, text, "see "+OpenAPIPath+" for the valid fields")
 }
 
 // bodyTooLongStatus returns the status for a request body larger than MaxBody.
 func bodyTooLongStatus(r *http.Request) *status.Status {
 	if strings.HasPrefix(r.URL.Path, "/v1/documents:") {
-		return api.WithReason(codes.InvalidArgument, api.ReasonTooLarge,
+		return apierror.WithReason(codes.InvalidArgument, apierror.ReasonTooLarge,
 			fmt.Sprintf("the body is longer than %d bytes; send the documents in parts, one per line, to %s_parts", MaxBody, r.URL.Path))
 	}
-	return api.BodyTooLong(MaxBody)
+	return apierror.BodyTooLong(MaxBody)
 }
 
 func decodeLimitStatus() *status.Status {
-	return api.WithReason(codes.InvalidArgument, api.ReasonTooLarge,
+	return apierror.WithReason(codes.InvalidArgument, apierror.ReasonTooLarge,
 		"the body has too many elements, or is nested too deeply; split it into several requests")
 }
 

@@ -19,7 +19,7 @@ package rest
 import (
 	"context"
 	"crypto/tls"
-	_ "embed" // embeds the OpenAPI document
+	_ "embed"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -37,6 +37,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -287,7 +288,7 @@ func responseContext(ctx context.Context) context.Context {
 // serveUnary handles a call with one request and one response.
 func (g *Gateway) serveUnary(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodGet && r.URL.RawQuery != "" {
-		WriteError(w, api.Malformed("query", "the fields of a "+r.Method+" request belong in the body", "remove the query string from the URL"))
+		WriteError(w, apierror.Malformed("query", "the fields of a "+r.Method+" request belong in the body", "remove the query string from the URL"))
 		return
 	}
 	r.Body = &unaryBody{ReadCloser: http.MaxBytesReader(w, r.Body, MaxBody), length: r.ContentLength}

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/apierror"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -27,7 +27,7 @@ func (g *Gateway) serveStream(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if r.URL.RawQuery != "" {
-		WriteError(w, api.Malformed("query", "the fields of a streaming request belong in the body", "remove the query string from the URL"))
+		WriteError(w, apierror.Malformed("query", "the fields of a streaming request belong in the body", "remove the query string from the URL"))
 		return
 	}
 	if err := g.checkAdmission(ctx, r, pb.SignalService_StreamSignals_FullMethodName); err != nil {
@@ -54,7 +54,7 @@ func (g *Gateway) serveStream(w http.ResponseWriter, r *http.Request) {
 // serveMultipart handles a call whose request arrives in parts, one per line.
 func (g *Gateway) serveMultipart(w http.ResponseWriter, r *http.Request) {
 	if r.URL.RawQuery != "" {
-		WriteError(w, api.Malformed("query", "the fields of a POST request belong in the body", "remove the query string from the URL"))
+		WriteError(w, apierror.Malformed("query", "the fields of a POST request belong in the body", "remove the query string from the URL"))
 		return
 	}
 	parts := g.multipartMethods[r.Method+" "+r.URL.Path]

@@ -19,7 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/internal/lib/signing"
 )
 
@@ -203,5 +203,5 @@ func (b *tokenBucket) acquire(now time.Time) (wait time.Duration) {
 }
 
 func unavailableError(text string, wait time.Duration) error {
-	return api.WithDetails(status.New(codes.Unavailable, text+"; try again"), &errdetails.RetryInfo{RetryDelay: durationpb.New(wait)}).Err()
+	return apierror.WithDetails(status.New(codes.Unavailable, text+"; try again"), &errdetails.RetryInfo{RetryDelay: durationpb.New(wait)}).Err()
 }

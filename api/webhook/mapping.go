@@ -14,7 +14,7 @@ import (
 	"cel.dev/cel-go/common/types"
 	"cel.dev/cel-go/common/types/traits"
 
-	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/internal/config/spelling"
 	"github.com/tidegate/tidegate/policy/attack"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -241,7 +241,7 @@ func (m *mapping) extractItems(ctx context.Context, body any) ([]any, error) {
 }
 
 func malformedError(field, problem, fix string) error {
-	return api.Malformed(field, problem, fix).Err()
+	return apierror.Malformed(field, problem, fix).Err()
 }
 
 // isStaleSequenceVerdict reports whether a verdict rejects a signal because of its sequence number. The number

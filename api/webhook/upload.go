@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/apierror"
 )
 
 const (
@@ -53,12 +54,12 @@ func (h *activeHook) readBody(w http.ResponseWriter, r *http.Request) ([]byte, e
 		limit = MaxSigned
 	}
 	if r.ContentLength > limit {
-		return nil, api.BodyTooLong(limit).Err()
+		return nil, apierror.BodyTooLong(limit).Err()
 	}
 	defer h.uploads.begin(http.NewResponseController(w))()
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limit))
 	if _, long := errors.AsType[*http.MaxBytesError](err); long {
-		return nil, api.BodyTooLong(limit).Err()
+		return nil, apierror.BodyTooLong(limit).Err()
 	}
 	if err != nil {
 		return nil, unavailableError("the body was not received completely in time", time.Second)

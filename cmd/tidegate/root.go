@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/internal/cli"
 	"github.com/tidegate/tidegate/internal/cli/admin"
 	"github.com/tidegate/tidegate/internal/cli/client"
@@ -132,7 +132,7 @@ func reasonCodesTopic() *cobra.Command {
 	for _, group := range []struct {
 		title string
 		codes []reason.Info
-	}{{"Refusals:", refusals}, {"Other verdicts:", verdicts}, {"Errors from the contacted node:", api.Reasons()}} {
+	}{{"Refusals:", refusals}, {"Other verdicts:", verdicts}, {"Errors from the contacted node:", apierror.Reasons()}} {
 		fmt.Fprintf(w, "\n%s\n\n", group.title)
 		for _, r := range group.codes {
 			fmt.Fprintf(w, "  %s\t%s\n", r.Code, r.Meaning)

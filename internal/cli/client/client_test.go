@@ -19,7 +19,7 @@ import (
 	"google.golang.org/protobuf/protoadapt"
 	"google.golang.org/protobuf/testing/protocmp"
 
-	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/auth/pki"
 	"github.com/tidegate/tidegate/internal/config/manifest"
@@ -103,8 +103,8 @@ func TestExplain(t *testing.T) {
 	}{
 		{"a local error", errors.New("disk full"), Explanation{Text: "disk full"}},
 		{"a wrapped status", errors.Join(status.Error(codes.NotFound, "there is no mitigation M9")), Explanation{Text: "not found: there is no mitigation M9"}},
-		{"a refusal", withDetails(t, codes.FailedPrecondition, "a link", &errdetails.ErrorInfo{Reason: "target_protected", Domain: api.Domain}), Explanation{Text: "refused: a link (target_protected)"}},
-		{"too many removals", withDetails(t, codes.FailedPrecondition, "allow 4", &errdetails.ErrorInfo{Reason: "removals_need_number", Domain: api.Domain}), Explanation{Text: "refused: allow 4 (removals_need_number); to confirm, pass that number with --allow-removals"}},
+		{"a refusal", withDetails(t, codes.FailedPrecondition, "a link", &errdetails.ErrorInfo{Reason: "target_protected", Domain: apierror.Domain}), Explanation{Text: "refused: a link (target_protected)"}},
+		{"too many removals", withDetails(t, codes.FailedPrecondition, "allow 4", &errdetails.ErrorInfo{Reason: "removals_need_number", Domain: apierror.Domain}), Explanation{Text: "refused: allow 4 (removals_need_number); to confirm, pass that number with --allow-removals"}},
 		{"one field", withDetails(t, codes.InvalidArgument, "targets[0]: has host bits", one), Explanation{Text: "malformed: targets[0]: has host bits"}},
 		{"two fields", withDetails(t, codes.InvalidArgument, "targets[0]: has host bits (and 1 more)", one, two), Explanation{Text: "malformed: 2 problems found:", Fields: []*pb.FieldViolation{one, two}}},
 		{"a verdict", VerdictError(&pb.Verdict{Kind: pb.VerdictKind_VERDICT_KIND_REFUSED, Code: "c", Text: "no", Violations: []*pb.FieldViolation{two}}), Explanation{Text: "refused (c): no", Fields: []*pb.FieldViolation{two}}},

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/apierror"
 )
 
 // validateServerAddress returns a *UsageError unless text has the form host:port with a valid port.
@@ -42,7 +42,7 @@ func (r *roundErrors) add(server string, err error) {
 func (r *roundErrors) isPermanent() bool {
 	refused := false
 	for _, err := range r.errs {
-		if api.ErrorReason(err) != "" {
+		if apierror.ErrorReason(err) != "" {
 			return false
 		}
 		refused = refused || describeCertificateError(err) != ""
@@ -56,7 +56,7 @@ func (r *roundErrors) combinedError(tlsDir string) error {
 	var lines []string
 	code := codes.Unavailable
 	for i, err := range r.errs {
-		if api.ErrorReason(err) != "" {
+		if apierror.ErrorReason(err) != "" {
 			return err
 		}
 		lines = append(lines, fmt.Sprintf("%s: %s", r.servers[i], describeTransportError(err)))

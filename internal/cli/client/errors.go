@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/internal/config/manifest"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -166,8 +166,8 @@ func explain(err error, prefixFor func(codes.Code) string) Explanation {
 		return Explanation{Text: err.Error()}
 	}
 	err = st.Err()
-	out := Explanation{Text: prefixFor(st.Code()) + st.Message(), Fields: api.FieldViolations(err)}
-	switch reasonCode := api.ErrorReason(err); {
+	out := Explanation{Text: prefixFor(st.Code()) + st.Message(), Fields: apierror.FieldViolations(err)}
+	switch reasonCode := apierror.ErrorReason(err); {
 	case len(out.Fields) == 1: // The message already describes a single violation.
 		out.Fields = nil
 	case len(out.Fields) > 1:
@@ -197,7 +197,7 @@ func unwrapStatus(err error) (*status.Status, bool) {
 // violation in the files from which docs were read. It returns err unchanged if err has no field
 // violations.
 func LocateViolations(err error, docs []*manifest.Document) error {
-	if fields := api.FieldViolations(err); len(fields) > 0 {
+	if fields := apierror.FieldViolations(err); len(fields) > 0 {
 		return UsageErrorWithPositions(fields, docs)
 	}
 	return err
