@@ -7,6 +7,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/schedule"
 )
 
 // Preview evaluates a command against this node's State without changing anything, and returns the
@@ -23,7 +24,7 @@ func (c *Controller) Preview(_ context.Context, cmd Command) (decide.Decision, p
 		cp := *a
 		cp.Report = (&policy.AttackReport{ID: a.Mitigation})
 		if c.runtime.Load() != nil {
-			cp.Report.At = c.runtime.Load().decider.reportTimes.lastReportTime(a.Mitigation)
+			cp.Report.At = c.runtime.Load().decider.reportTimes.LastReportTime(a.Mitigation)
 		}
 		cp.Loads = c.loads.measuredSince(now.Add(-LoadsRemembered))
 		cmd.Request = &cp
@@ -44,7 +45,7 @@ func (c *Controller) Preview(_ context.Context, cmd Command) (decide.Decision, p
 			return decide.Decision{}, 0, err
 		}
 		plan := d.Plan
-		if d, err = newBatch(c.log, c.packer, s, now, newSignalCache()).addDecision(cmd, digest, d); err != nil {
+		if d, err = newBatch(c.log, c.packer, s, now, schedule.NewCache()).addDecision(cmd, digest, d); err != nil {
 			return decide.Decision{}, 0, err
 		}
 		d.Plan = plan

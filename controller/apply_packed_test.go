@@ -9,6 +9,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/schedule"
 )
 
 // finalized returns s with its cluster level raised to policy.LevelMax.
@@ -84,7 +85,7 @@ func TestDeciderDoesNotRevalidateLargeApply(t *testing.T) {
 			t.Fatal(err)
 		}
 		n := testing.AllocsPerRun(1, func() {
-			b := newBatch(f.log, f.packer, row.now, row.now.At(), newSignalCache())
+			b := newBatch(f.log, f.packer, row.now, row.now.At(), schedule.NewCache())
 			if row.full {
 				if err := b.addLeaderCommand(Command{By: operator, Request: &decide.LeaseRequest{}}); err != nil {
 					t.Fatal(err)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/schedule"
 )
 
 // TestLargeApplyReplicatesUnderManyMitigations applies the documents of 20,000 customers while
@@ -31,7 +32,7 @@ func TestLargeApplyReplicatesUnderManyMitigations(t *testing.T) {
 		t.Fatal(err)
 	}
 	began = time.Now()
-	b := newBatch(f.log, f.packer, s, s.At(), newSignalCache())
+	b := newBatch(f.log, f.packer, s, s.At(), schedule.NewCache())
 	w := &queuedWrite{cmd: cmd, done: make(chan struct{})}
 	if !b.addWrite(w) || w.out.Decision.Verdict.Kind != policy.Mitigated {
 		t.Fatalf("apply: verdict = %+v, want it added to the batch as Mitigated", w.out.Decision.Verdict)

@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/schedule"
 )
 
 // applyWithApproval returns a command that applies the base documents with a policy that requires
@@ -78,16 +79,16 @@ func TestPendingApprovalsSurviveLeaderChange(t *testing.T) {
 // and are cleared in a new term.
 func TestApprovalIncludesLinkLoadsAndAttackReport(t *testing.T) {
 	noon := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
-	term := newSignalCache()
-	var heard sharedReportTimes
-	term.reportTimes = heard.reset()
+	term := schedule.NewCache()
+	var heard schedule.SharedReportTimes
+	term.ReportTimes = heard.Reset()
 	loads := newLinkLoads()
 	loads.record(policy.LinkLoad{Upstream: "transit", Rate: 1e9, At: noon.Add(-time.Minute)})
-	b := &batch{batchCache: newSignalCache(), termCache: term, at: noon, loads: loads}
+	b := &batch{batchCache: schedule.NewCache(), termCache: term, at: noon, loads: loads}
 	// M1 was reported in an earlier batch, M2 also in the current batch, and M3 never.
-	term.reported[1] = lastReport{at: noon}
-	term.reported[2] = lastReport{at: noon}
-	b.batchCache.reported[2] = lastReport{at: noon.Add(time.Minute), source: "flowmon", confidence: 0.5}
+	term.Reported[1] = schedule.LastReport{At: noon}
+	term.Reported[2] = schedule.LastReport{At: noon}
+	b.batchCache.Reported[2] = schedule.LastReport{At: noon.Add(time.Minute), Source: "flowmon", Confidence: 0.5}
 	for id, want := range map[policy.MitigationID]policy.AttackReport{
 		1: {ID: 1, At: noon},
 		2: {ID: 2, At: noon.Add(time.Minute), Source: "flowmon", Confidence: 0.5},
@@ -106,11 +107,11 @@ func TestApprovalIncludesLinkLoadsAndAttackReport(t *testing.T) {
 		t.Error("the approval of an order has an attack report, want none")
 	}
 	// Merging the batch into the term's cache publishes its report times.
-	term.merge(b.batchCache, noon.Add(time.Minute))
-	if got := heard.lastReportTime(2); !got.Equal(noon.Add(time.Minute)) || !heard.lastReportTime(3).IsZero() {
-		t.Errorf("lastReportTime(2) = %s, lastReportTime(3) = %s; want %s and the zero time", got, heard.lastReportTime(3), noon.Add(time.Minute))
+	term.Merge(b.batchCache, noon.Add(time.Minute))
+	if got := heard.LastReportTime(2); !got.Equal(noon.Add(time.Minute)) || !heard.LastReportTime(3).IsZero() {
+		t.Errorf("lastReportTime(2) = %s, lastReportTime(3) = %s; want %s and the zero time", got, heard.LastReportTime(3), noon.Add(time.Minute))
 	}
-	if heard.reset(); !heard.lastReportTime(2).IsZero() {
+	if heard.Reset(); !heard.LastReportTime(2).IsZero() {
 		t.Error("after reset: lastReportTime(2) is set, want the zero time")
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/schedule"
 )
 
 // maxBatchBytes is the size limit of a log entry with several items. A larger item gets an entry of
@@ -49,9 +50,9 @@ type batch struct {
 	size       int
 	// data is the encoded log entry if the batch consists of one large item. Otherwise it is nil.
 	data      []byte
-	termCache *signalCache // signals seen earlier in this term
+	termCache *schedule.Cache // signals seen earlier in this term
 	// batchCache holds the signals of this batch. It is merged into termCache after the commit.
-	batchCache *signalCache
+	batchCache *schedule.Cache
 	loads      *linkLoads
 	// deadlinePassed reports whether the time limit for signals has passed. It is nil if there is
 	// no limit.
@@ -72,10 +73,10 @@ type chunkProgress struct {
 	from, upTo int
 }
 
-func newBatch(log *slog.Logger, p *codec.Packer, base *policy.State, at time.Time, term *signalCache) *batch {
+func newBatch(log *slog.Logger, p *codec.Packer, base *policy.State, at time.Time, term *schedule.Cache) *batch {
 	return &batch{
 		log: log, packer: p, base: base, state: base, draft: policy.NewBatch(base), index: base.Index() + 1, at: at.Round(0).UTC(),
-		termCache: term, batchCache: newSignalCache(),
+		termCache: term, batchCache: schedule.NewCache(),
 	}
 }
 
@@ -246,12 +247,12 @@ func (b *batch) withLeaderObservations(r decide.Request) decide.Request {
 	if !ok || a.Mitigation == 0 {
 		return r
 	}
-	last, ok := b.batchCache.reported[a.Mitigation]
+	last, ok := b.batchCache.Reported[a.Mitigation]
 	if !ok {
-		last = b.termCache.reported[a.Mitigation]
+		last = b.termCache.Reported[a.Mitigation]
 	}
 	cp := *a
-	cp.Report = &policy.AttackReport{ID: a.Mitigation, At: last.at, Confidence: last.confidence, Source: last.source, Rate: last.rate}
+	cp.Report = &policy.AttackReport{ID: a.Mitigation, At: last.At, Confidence: last.Confidence, Source: last.Source, Rate: last.Rate}
 	cp.Loads = b.loads.measuredSince(b.at.Add(-LoadsRemembered))
 	return &cp
 }
@@ -296,19 +297,19 @@ func (b *batch) timeLimitReached() bool {
 // decideSignal returns the verdict for one signal, from the signal cache if possible, and adds any
 // changes to the batch. It returns false if the batch is full.
 func (b *batch) decideSignal(by policy.Principal, sig *attack.Signal) (policy.Verdict, bool) {
-	k := attackKey{sig.Source, sig.AttackID}
-	s, ok := b.batchCache.get(k)
+	k := schedule.AttackKey{Source: sig.Source, AttackID: sig.AttackID}
+	s, ok := b.batchCache.Get(k)
 	if !ok {
-		s, ok = b.termCache.get(k)
+		s, ok = b.termCache.Get(k)
 	}
-	last := s.last.Seq
+	last := s.Last.Seq
 	if a, known := b.state.Attack(sig.Source, sig.AttackID); sig.Seq == 0 && known {
 		last = max(last, a.Seq)
 	}
 	sig = sig.Numbered(last)
 	digest := attack.SignalDigest(*sig)
 	if ok && !sig.Drill {
-		if v, enough := s.cachedVerdict(sig, digest, b.state, len(b.items) == 0, b.at); enough && b.isCachedVerdictValid(sig, v) {
+		if v, enough := s.CachedVerdict(sig, digest, b.state, len(b.items) == 0, b.at); enough && b.isCachedVerdictValid(sig, v) {
 			b.recordRepeatedSignal(sig, v)
 			return v, true
 		}
@@ -329,69 +330,69 @@ func (b *batch) decideSignal(by policy.Principal, sig *attack.Signal) (policy.Ve
 		b.recordRepeatedSignal(sig, d.Verdict) // The State already has a newer signal for this attack.
 		return d.Verdict, true
 	}
-	if !ok || code != s.verdict.Reason.Code {
+	if !ok || code != s.Verdict.Reason.Code {
 		b.recordDetectorEvent(sig, code) // Count an attack again only when its reason code changes.
 	}
-	latest := cachedSignal{verdict: d.Verdict, index: index, last: policy.Attack{Source: k.source, AttackID: k.attackID, At: b.at, Seq: sig.Seq, Digest: digest}}
+	latest := schedule.CachedSignal{Verdict: d.Verdict, Index: index, Last: policy.Attack{Source: k.Source, AttackID: k.AttackID, At: b.at, Seq: sig.Seq, Digest: digest}}
 	if d.Verdict.Kind == policy.Ended {
-		latest.last.Ended = true
+		latest.Last.Ended = true
 	} else {
-		latest.last.Mitigation = d.Verdict.Mitigation
-		latest.last.Vector = sig.Vector
-		latest.last.Targets = sig.Targets
+		latest.Last.Mitigation = d.Verdict.Mitigation
+		latest.Last.Vector = sig.Vector
+		latest.Last.Targets = sig.Targets
 	}
-	if m, ok := b.state.Mitigation(latest.last.Mitigation); ok && m.Diversion.Scrubber != "" {
-		latest.diverted = &divertedSignal{by, *sig}
+	if m, ok := b.state.Mitigation(latest.Last.Mitigation); ok && m.Diversion.Scrubber != "" {
+		latest.Diverted = &schedule.DivertedSignal{By: by, Sig: *sig}
 		if sig.RenewOnly {
 			// A renew-only signal cannot start a fallback mitigation if the scrubber fails, so keep
 			// the earlier signal for that purpose.
-			latest.diverted = s.diverted
+			latest.Diverted = s.Diverted
 		}
 	}
-	b.batchCache.put(k, latest)
+	b.batchCache.Put(k, latest)
 	b.recordOngoingAttack(sig, d.Verdict)
 	return d.Verdict, true
 }
 
-// recordOngoingAttack updates the lastReport of the mitigation that the verdict names, if the
+// recordOngoingAttack updates the LastReport of the mitigation that the verdict names, if the
 // signal shows that the attack continues.
 func (b *batch) recordOngoingAttack(sig *attack.Signal, v policy.Verdict) {
 	if !decide.Renews(&v, sig) {
 		return
 	}
-	last, ok := b.batchCache.reported[v.Mitigation]
+	last, ok := b.batchCache.Reported[v.Mitigation]
 	if !ok {
-		last = b.termCache.reported[v.Mitigation]
+		last = b.termCache.Reported[v.Mitigation]
 	}
-	last.renewalAt = b.at
+	last.RenewalAt = b.at
 	m, active := b.state.Mitigation(v.Mitigation)
-	key := attackKey{sig.Source, sig.AttackID}
-	last.unseen = sig.RenewOnly && (last.unseen || key == last.rateOf)
+	key := schedule.AttackKey{Source: sig.Source, AttackID: sig.AttackID}
+	last.Unseen = sig.RenewOnly && (last.Unseen || key == last.RateOf)
 	if v.Kind != policy.Observed && !sig.RenewOnly {
-		last.at = b.at
-		last.confidence = sig.Confidence
-		last.source = sig.Source
-		last.observeMode = active && b.state.InObserveMode(m)
+		last.At = b.at
+		last.Confidence = sig.Confidence
+		last.Source = sig.Source
+		last.ObserveMode = active && b.state.InObserveMode(m)
 		rate := flowspec.BytesPerSecond(sig.BitsPerSecond / 8)
 		if sig.Proposal != nil && sig.Proposal.MayBeLegitimate {
-			last.legitimateOf = key
-			last.legitimateAt = b.at
-		} else if key == last.legitimateOf {
-			last.legitimateAt = time.Time{}
+			last.LegitimateOf = key
+			last.LegitimateAt = b.at
+		} else if key == last.LegitimateOf {
+			last.LegitimateAt = time.Time{}
 		}
 		if rate == 0 {
-			last.ratelessAt = b.at
-		} else if rate >= last.rate || key == last.rateOf || b.at.Sub(last.rateAt) > policy.EscalationFreshness {
-			last.rate = rate
-			last.rateOf = key
-			last.rateAt = b.at
+			last.RatelessAt = b.at
+		} else if rate >= last.Rate || key == last.RateOf || b.at.Sub(last.RateAt) > policy.EscalationFreshness {
+			last.Rate = rate
+			last.RateOf = key
+			last.RateAt = b.at
 		}
 	}
 	if active {
-		last.due = nextRenewalOrStep(m)
-		b.batchCache.renewSoon = b.batchCache.renewSoon || m.Expires.Sub(b.at) < 2*renewEvery
+		last.Due = schedule.NextRenewalOrStep(m)
+		b.batchCache.RenewSoon = b.batchCache.RenewSoon || m.Expires.Sub(b.at) < 2*renewEvery
 	}
-	b.batchCache.reported[v.Mitigation] = last
+	b.batchCache.Reported[v.Mitigation] = last
 }
 
 // recordRepeatedSignal records a signal that repeats, predates or conflicts with an earlier one.
@@ -405,7 +406,7 @@ func (b *batch) recordRepeatedSignal(sig *attack.Signal, v policy.Verdict) {
 // recordDetectorEvent records a verdict's reason code for the automatic quarantine of the signal's
 // detector.
 func (b *batch) recordDetectorEvent(sig *attack.Signal, code reason.Code) {
-	b.batchCache.detectorEvents = append(b.batchCache.detectorEvents, detectorEvent{sig.Source, code})
+	b.batchCache.DetectorEvents = append(b.batchCache.DetectorEvents, schedule.DetectorEvent{Source: sig.Source, Code: code})
 }
 
 // isCachedVerdictValid reports whether the cached verdict v may be reused. A signal from a detector
@@ -422,7 +423,7 @@ func (b *batch) isCachedVerdictValid(sig *attack.Signal, v policy.Verdict) bool 
 // The argument s is the State after the commit. It also merges the batch's signal cache into that
 // of the term.
 func (b *batch) sendResponses(s *policy.State) {
-	b.termCache.merge(b.batchCache, b.at)
+	b.termCache.Merge(b.batchCache, b.at)
 	for _, w := range b.writes {
 		out := w.out
 		if len(out.Decision.Changes) > 0 || w.resultStored {

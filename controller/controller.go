@@ -29,6 +29,7 @@ import (
 
 	"github.com/tidegate/tidegate/controller/internal/codec"
 	"github.com/tidegate/tidegate/controller/internal/logstore"
+	"github.com/tidegate/tidegate/controller/internal/raftlog"
 	"github.com/tidegate/tidegate/policy"
 )
 
@@ -156,7 +157,7 @@ func (c *Controller) openStores() error {
 		return c.withCorruptionRemedy(err)
 	}
 	c.closers = append(c.closers, store)
-	snaps, err := raft.NewFileSnapshotStoreWithLogger(c.cfg.DataDir, snapshotsKept, newRaftLogger(c.log, c.deps.Elapsed))
+	snaps, err := raft.NewFileSnapshotStoreWithLogger(c.cfg.DataDir, snapshotsKept, raftlog.New(c.log, c.deps.Elapsed))
 	if err != nil {
 		return fmt.Errorf("cannot open snapshots in %q: %w", c.cfg.DataDir, err)
 	}
@@ -341,7 +342,7 @@ func (c *Controller) newTransport() Transport {
 		return t
 	}
 	return raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: streamLayer{c.deps.Streams, c.memberAt}, MaxPool: pooledConnections, Timeout: 10 * time.Second, Logger: newRaftLogger(c.log, c.deps.Elapsed),
+		Stream: streamLayer{c.deps.Streams, c.memberAt}, MaxPool: pooledConnections, Timeout: 10 * time.Second, Logger: raftlog.New(c.log, c.deps.Elapsed),
 		MaxRPCsInFlight: 1, // see trackingTransport.AppendEntriesPipeline
 	})
 }
@@ -364,7 +365,7 @@ func (c *Controller) raftConfig() *raft.Config {
 		conf.LeaderLeaseTimeout = singleNodeTimeout
 	}
 	conf.SnapshotThreshold = math.MaxUint64 // see snapshotter
-	conf.Logger = newRaftLogger(c.log, c.deps.Elapsed)
+	conf.Logger = raftlog.New(c.log, c.deps.Elapsed)
 	conf.RestoreCommittedLogs = true     // Makes raft store the commit index; see restoreFromDisk.
 	conf.NoSnapshotRestoreOnStart = true // restoreFromDisk has already restored the snapshot.
 	// A partitioned node must not depose the leader when it returns.

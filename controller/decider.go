@@ -15,6 +15,7 @@ import (
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/schedule"
 )
 
 const (
@@ -74,7 +75,7 @@ type decider struct {
 	term atomic.Uint64 // term of the running session; 0 if none
 	// reportTimes records when each mitigation's attack was last reported during the current
 	// leaderSession, for use by Preview.
-	reportTimes sharedReportTimes
+	reportTimes schedule.SharedReportTimes
 }
 
 // leaderSession holds the decider's state during one period of leadership.
@@ -82,7 +83,7 @@ type leaderSession struct {
 	*decider
 	anchor     time.Time      // log time when the session began
 	start      wanted.Instant // monotonic clock when the session began
-	cache      *signalCache
+	cache      *schedule.Cache
 	leaseAt    time.Time      // when the next lease is due, in log time
 	renewAt    time.Time      // earliest time of the next periodic check
 	expireAt   time.Time      // earliest time of the next expiry request
@@ -198,8 +199,8 @@ func (d *decider) newSession(term uint64) *leaderSession {
 	// mitigations keep their remaining lifetime, which is far longer than an election, and only a
 	// signal received in this term renews them. If each election counted as a report, elections
 	// alone could keep a mitigation active forever.
-	s := &leaderSession{decider: d, start: d.elapsed(), cache: newSignalCache()}
-	s.cache.reportTimes = d.reportTimes.reset()
+	s := &leaderSession{decider: d, start: d.elapsed(), cache: schedule.NewCache()}
+	s.cache.ReportTimes = d.reportTimes.Reset()
 	var credible bool
 	s.anchor, credible = d.tracker.resumeLogTime(st, s.start)
 	if !credible {
@@ -221,7 +222,7 @@ func (s *leaderSession) processUntilStopped(ctx context.Context, leads <-chan bo
 		if err := s.processBatch(); err != nil {
 			return err
 		}
-		if len(s.writes)+len(s.chunks) > 0 || s.cache.renewSoon {
+		if len(s.writes)+len(s.chunks) > 0 || s.cache.RenewSoon {
 			continue
 		}
 		t := time.NewTimer(s.timeUntilNextWork())
@@ -231,7 +232,7 @@ func (s *leaderSession) processUntilStopped(ctx context.Context, leads <-chan bo
 		case <-s.resumed:
 			// Commit a lease entry soon, which shows the reconnected node that it is in sync. One
 			// per second is enough.
-			s.leaseAt = minTime(s.leaseAt, maxTime(s.fsm.state.Load().LeaseAt().Add(time.Second), s.entryTime()))
+			s.leaseAt = schedule.MinTime(s.leaseAt, maxTime(s.fsm.state.Load().LeaseAt().Add(time.Second), s.entryTime()))
 		case <-s.loads.full: // An escalation step may have been waiting for the links to fill.
 			s.renewAt = s.entryTime()
 		case <-leads:
@@ -248,13 +249,6 @@ func (s *leaderSession) processUntilStopped(ctx context.Context, leads <-chan bo
 	}
 }
 
-func minTime(a, b time.Time) time.Time {
-	if b.Before(a) {
-		return b
-	}
-	return a
-}
-
 func maxTime(a, b time.Time) time.Time {
 	if b.After(a) {
 		return b
@@ -268,13 +262,13 @@ func (s *leaderSession) timeUntilNextWork() time.Duration {
 	now := s.entryTime()
 	due := s.leaseAt
 	if t, ok := s.fsm.state.Load().NextDue(); ok {
-		due = minTime(due, maxTime(t, s.expireAt))
+		due = schedule.MinTime(due, maxTime(t, s.expireAt))
 	}
-	if len(s.cache.reported)+len(s.cache.detectors) > 0 {
-		due = minTime(due, maxTime(s.renewAt, now.Add(renewEvery)))
+	if len(s.cache.Reported)+len(s.cache.Detectors) > 0 {
+		due = schedule.MinTime(due, maxTime(s.renewAt, now.Add(renewEvery)))
 	}
 	if s.fsm.state.Load().UsesScrubbers() {
-		due = minTime(due, s.renewAt)
+		due = schedule.MinTime(due, s.renewAt)
 	}
 	return max(due.Sub(now), 0)
 }
@@ -298,7 +292,7 @@ func (s *leaderSession) leaderCommands(st *policy.State, now time.Time) []Comman
 		cmds = append(cmds, Command{By: s.member, Reason: "a leader with a quorum is alive", Request: &decide.LeaseRequest{}})
 	}
 	periodicDue := !now.Before(s.renewAt)
-	if periodicDue || s.cache.renewSoon {
+	if periodicDue || s.cache.RenewSoon {
 		// Renew before expiring, so that a mitigation whose attack is still reported does not
 		// expire.
 		cmds = append(cmds, s.renewalCommands(st, now)...)
@@ -316,14 +310,14 @@ func (s *leaderSession) leaderCommands(st *policy.State, now time.Time) []Comman
 			cmds = append(cmds, Command{By: s.member, Reason: "health and load of scrubbers", Request: s.scrubberRequest(now)})
 		}
 		loads := s.loads.measuredSince(now.Add(-policy.LoadFreshness))
-		if r := s.cache.offloadRequest(st, now, loads); r != nil {
+		if r := s.cache.OffloadRequest(st, now, loads); r != nil {
 			r.Baselines = s.loads.baselinesSince(maxTime(s.anchor, now.Add(-policy.LoadFreshness)))
 			cmds = append(cmds, Command{By: s.member, Reason: "filtering by providers", Request: r})
 		}
-		if r := s.cache.escalationRequest(st, now, loads); len(r.Reports) > 0 {
+		if r := s.cache.EscalationRequest(st, now, loads); len(r.Reports) > 0 {
 			cmds = append(cmds, Command{By: s.member, Reason: format.AuditEscalated, Request: r})
 		}
-		for _, cmd := range s.cache.detectors.quarantineCommands(st, now) {
+		for _, cmd := range quarantineCommands(s.cache.Detectors, st, now) {
 			cmd.By = s.member
 			cmds = append(cmds, cmd)
 		}
@@ -334,8 +328,8 @@ func (s *leaderSession) leaderCommands(st *policy.State, now time.Time) []Comman
 // renewalCommands returns a command that renews the mitigations whose attacks are still reported,
 // or nil if none needs renewal.
 func (s *leaderSession) renewalCommands(st *policy.State, now time.Time) []Command {
-	s.cache.renewSoon = false
-	r := s.cache.renewalRequest(st, now)
+	s.cache.RenewSoon = false
+	r := s.cache.RenewalRequest(st, now)
 	if len(r.IDs) == 0 {
 		return nil
 	}

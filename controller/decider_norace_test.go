@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/schedule"
 )
 
 // TestLargeRenewalIsSplitAcrossEntries checks that all due mitigations are renewed even if their
@@ -45,7 +46,7 @@ func TestLargeRenewalIsSplitAcrossEntries(t *testing.T) {
 	}
 	for ; len(left()) > 0 && rounds < 10; rounds++ {
 		s := f.state.Load()
-		b := newBatch(slog.New(slog.DiscardHandler), f.packer, s, late, newSignalCache())
+		b := newBatch(slog.New(slog.DiscardHandler), f.packer, s, late, schedule.NewCache())
 		if err := b.addLeaderCommand(Command{By: "member/n1", Request: &decide.RenewRequest{IDs: left()}}); err != nil {
 			t.Fatal(err)
 		}

@@ -22,6 +22,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/schedule"
 )
 
 // TestRenewalRequestSortsIDs checks that the leader's renewal request does not depend on map
@@ -29,7 +30,7 @@ import (
 func TestRenewalRequestSortsIDs(t *testing.T) {
 	f := manyMitigations(t, 40)
 	s := f.state.Load()
-	m := newSignalCache()
+	m := schedule.NewCache()
 	for id := policy.MitigationID(1); id <= 40; id++ {
 		old, _ := s.Mitigation(id)
 		cp := *old
@@ -40,10 +41,10 @@ func TestRenewalRequestSortsIDs(t *testing.T) {
 			t.Fatal(err)
 		}
 		s = next
-		m.reported[id] = lastReport{renewalAt: s.At().Add(8 * time.Minute)}
+		m.Reported[id] = schedule.LastReport{RenewalAt: s.At().Add(8 * time.Minute)}
 	}
 	// The lifetime is 10 minutes, so all 40 are due for renewal after 9.
-	if ids := m.renewalRequest(s, s.At().Add(9*time.Minute)).IDs; len(ids) != 40 || !slices.IsSorted(ids) {
+	if ids := m.RenewalRequest(s, s.At().Add(9*time.Minute)).IDs; len(ids) != 40 || !slices.IsSorted(ids) {
 		t.Errorf("renewalRequest IDs = %v, want 40 IDs in ascending order", ids)
 	}
 }
@@ -88,7 +89,7 @@ func TestFailedBatchItemLeavesOtherItemsIntact(t *testing.T) {
 		l := cl.leader()
 		l.write(apply(""))
 		s := &leaderSession{decider: l.c.runtime.Load().decider}
-		b := newBatch(s.log, s.packer, l.c.State(), l.c.State().At(), newSignalCache())
+		b := newBatch(s.log, s.packer, l.c.State(), l.c.State().At(), schedule.NewCache())
 		b.index = policy.Index(s.raft.LastIndex() + 1)
 		cmd := start("203.0.113.9/32", "")
 		if _, err := b.decideAndAdd(cmd, [32]byte{}); err != nil {
@@ -117,7 +118,7 @@ func TestFailedBatchItemLeavesOtherItemsIntact(t *testing.T) {
 func TestLeaderReusesPrecomputedBatchState(t *testing.T) {
 	f := manyMitigations(t, 5)
 	base := f.state.Load()
-	b := newBatch(slog.New(slog.DiscardHandler), f.packer, base, time.Now().Add(time.Hour), newSignalCache())
+	b := newBatch(slog.New(slog.DiscardHandler), f.packer, base, time.Now().Add(time.Hour), schedule.NewCache())
 	b.index = base.Index() + 3 // raft has put two entries of its own in between
 	for i, addr := range []string{"10.201.0.1/32", "10.202.0.1/32"} {
 		sig := signal("fnm", addr, 1, addr)
@@ -154,7 +155,7 @@ func TestLeaderReusesPrecomputedBatchState(t *testing.T) {
 func TestSeqConflictDetectedWithEmptyCache(t *testing.T) {
 	f := manyMitigations(t, 0)
 	base := f.state.Load()
-	b := newBatch(slog.New(slog.DiscardHandler), f.packer, base, base.At(), newSignalCache())
+	b := newBatch(slog.New(slog.DiscardHandler), f.packer, base, base.At(), schedule.NewCache())
 	sig := signal("fnm", "10.201.0.1/32", 5, "10.201.0.1/32")
 	if v, _ := b.decideSignal("detector/fnm", &sig); v.Kind != policy.Mitigated {
 		t.Fatalf("first signal: verdict = %+v, want Mitigated", v)
@@ -162,7 +163,7 @@ func TestSeqConflictDetectedWithEmptyCache(t *testing.T) {
 	end := sig
 	end.Kind = attack.SignalEnd
 	// Continue with the resulting State and an empty cache, as a new leader does.
-	b = newBatch(slog.New(slog.DiscardHandler), f.packer, b.state, base.At(), newSignalCache())
+	b = newBatch(slog.New(slog.DiscardHandler), f.packer, b.state, base.At(), schedule.NewCache())
 	if v, _ := b.decideSignal("detector/fnm", &end); v.Reason.Code != reason.SeqConflict {
 		t.Fatalf("end signal with the same sequence number: verdict = %+v, want reason SeqConflict", v)
 	}
@@ -175,7 +176,7 @@ func TestSeqConflictDetectedWithEmptyCache(t *testing.T) {
 // its own batch, but not in the next batch if its own was never committed.
 func TestUncommittedBatchCacheIsDiscarded(t *testing.T) {
 	f := manyMitigations(t, 0)
-	term := newSignalCache()
+	term := schedule.NewCache()
 	sig := signal("fnm", "x", 1, "198.51.100.1/32")
 	other := sig
 	other.Targets = []netip.Prefix{pfx("198.51.100.2/32")}
@@ -196,7 +197,7 @@ func TestUncommittedBatchCacheIsDiscarded(t *testing.T) {
 // TestEndedAttackIsEvictedFromSignalCache checks that the leader's signal cache drops an attack
 // when it ends, and that a late signal for that attack is still rejected as stale.
 func TestEndedAttackIsEvictedFromSignalCache(t *testing.T) {
-	f, term := manyMitigations(t, 0), newSignalCache()
+	f, term := manyMitigations(t, 0), schedule.NewCache()
 	state := f.state.Load()
 	// judge decides sig in a batch of its own, and updates the State and the cache as a commit
 	// does.
@@ -204,35 +205,20 @@ func TestEndedAttackIsEvictedFromSignalCache(t *testing.T) {
 		b := newBatch(slog.New(slog.DiscardHandler), f.packer, state, state.At(), term)
 		v, _ := b.decideSignal("detector/fnm", &sig)
 		state = b.state
-		term.merge(b.batchCache, b.at)
+		term.Merge(b.batchCache, b.at)
 		return v
 	}
 	start := signal("fnm", "x", 1, "10.201.0.1/32")
 	end := start
 	end.Kind, end.Seq = attack.SignalEnd, 2
-	if v := judge(start); v.Kind != policy.Mitigated || len(term.young) != 1 {
-		t.Fatalf("start signal: verdict %+v with %d attacks cached, want Mitigated and 1", v, len(term.young))
+	if v := judge(start); v.Kind != policy.Mitigated || len(term.Young) != 1 {
+		t.Fatalf("start signal: verdict %+v with %d attacks cached, want Mitigated and 1", v, len(term.Young))
 	}
-	if v := judge(end); v.Kind != policy.Ended || len(term.young) != 0 {
-		t.Errorf("end signal: verdict %+v with %d attacks cached, want Ended and 0", v, len(term.young))
+	if v := judge(end); v.Kind != policy.Ended || len(term.Young) != 0 {
+		t.Errorf("end signal: verdict %+v with %d attacks cached, want Ended and 0", v, len(term.Young))
 	}
 	if v := judge(start); v.Reason.Code != reason.Stale {
 		t.Errorf("start signal again: verdict = %+v, want reason Stale", v)
-	}
-}
-
-// TestPropertySignalCacheIsBounded checks that the signal cache holds at most maxCachedAttacks
-// attacks after twice as many were added, and that it keeps the newest.
-func TestPropertySignalCacheIsBounded(t *testing.T) {
-	m := newSignalCache()
-	for i := range maxCachedAttacks * 2 {
-		m.put(attackKey{"fnm", itoa(i)}, cachedSignal{last: policy.Attack{Seq: uint64(i)}})
-	}
-	if n := len(m.young) + len(m.old); n > maxCachedAttacks {
-		t.Errorf("%d attacks are cached, want at most %d", n, maxCachedAttacks)
-	}
-	if s, ok := m.get(attackKey{"fnm", itoa(maxCachedAttacks*2 - 1)}); !ok || s.last.Seq != maxCachedAttacks*2-1 {
-		t.Errorf("get(newest attack) = sequence number %d, %t; want %d, true", s.last.Seq, ok, maxCachedAttacks*2-1)
 	}
 }
 

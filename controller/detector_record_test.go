@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/schedule"
 )
 
 // TestBadSignalsCountTowardDetectorQuarantine checks that a detector reaches a quarantine threshold
@@ -47,33 +48,33 @@ func TestBadSignalsCountTowardDetectorQuarantine(t *testing.T) {
 		{"too fast, a while ago", []noted{{0, []reason.Code{fast}}, {time.Minute, []reason.Code{fast}}, {2 * time.Minute, []reason.Code{fast}}}, 4 * time.Minute, false},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			c := &detectorRecord{began: at(0)}
+			c := &schedule.DetectorRecord{Began: at(0)}
 			for _, n := range row.notes {
 				for _, code := range n.codes {
-					c.recordVerdict(code, at(n.after))
+					c.RecordVerdict(code, at(n.after))
 				}
 			}
-			if why := c.describeReachedThreshold(limits, at(row.asked)); (why != "") != row.beyond {
+			if why := describeReachedThreshold(c, limits, at(row.asked)); (why != "") != row.beyond {
 				t.Errorf("describeReachedThreshold = %q, want a description = %t", why, row.beyond)
 			}
-			if why := c.describeReachedThreshold(&inventory.QuarantineThresholds{}, at(row.asked)); why != "" {
+			if why := describeReachedThreshold(c, &inventory.QuarantineThresholds{}, at(row.asked)); why != "" {
 				t.Errorf("describeReachedThreshold without thresholds = %q, want \"\"", why)
 			}
 		})
 	}
 }
 
-// TestDetectorRecordsAreBounded checks that at most maxTrackedDetectors detectors are tracked, and
+// TestDetectorRecordsAreBounded checks that at most MaxTrackedDetectors detectors are tracked, and
 // that the records of idle detectors are deleted.
 func TestDetectorRecordsAreBounded(t *testing.T) {
-	w, now := make(detectorRecords), time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
-	for i := range maxTrackedDetectors + 10 {
-		w.recordEvents([]detectorEvent{{"d" + itoa(i), reason.Mitigated}}, now)
+	w, now := make(schedule.DetectorRecords), time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
+	for i := range schedule.MaxTrackedDetectors + 10 {
+		w.RecordEvents([]schedule.DetectorEvent{{Source: "d" + itoa(i), Code: reason.Mitigated}}, now)
 	}
-	if len(w) != maxTrackedDetectors {
-		t.Errorf("%d detectors are tracked, want %d", len(w), maxTrackedDetectors)
+	if len(w) != schedule.MaxTrackedDetectors {
+		t.Errorf("%d detectors are tracked, want %d", len(w), schedule.MaxTrackedDetectors)
 	}
-	if cmds := w.quarantineCommands(policy.NewState(), now.Add(time.Hour)); len(cmds) != 0 || len(w) != 0 {
+	if cmds := quarantineCommands(w, policy.NewState(), now.Add(time.Hour)); len(cmds) != 0 || len(w) != 0 {
 		t.Errorf("after an idle hour: %d quarantine commands and %d tracked detectors, want 0 and 0", len(cmds), len(w))
 	}
 }

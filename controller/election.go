@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/schedule"
 )
 
 // Raft checks a follower's heartbeat timeout at random intervals, so it detects a dead leader after
@@ -63,7 +64,7 @@ func (c *Controller) awaitElectionTurn() bool {
 	}
 	voters := c.voters()
 	if i := slices.IndexFunc(voters, func(v policy.Voter) bool { return v.Name == c.cfg.NodeID }); i >= 0 {
-		timedOut := minTime(r.raft.LastContact().Add(c.cfg.Timing.Heartbeat), time.Now())
+		timedOut := schedule.MinTime(r.raft.LastContact().Add(c.cfg.Timing.Heartbeat), time.Now())
 		// The wait is at most half an election timeout. A shutdown cannot interrupt it.
 		<-time.After(time.Until(timedOut.Add(electionDelay(i, len(voters), c.cfg.Timing.Election))))
 	}

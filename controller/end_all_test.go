@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/controller/internal/codec"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/schedule"
 )
 
 // tenThousandMitigations returns an FSM with 10,000 active mitigations of 16 rules each, together
@@ -71,7 +72,7 @@ func TestPropertyEndingAllMitigationsFitsOneEntry(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			f.publish(base)
-			b := newBatch(slog.New(slog.DiscardHandler), f.packer, base, row.at, newSignalCache())
+			b := newBatch(slog.New(slog.DiscardHandler), f.packer, base, row.at, schedule.NewCache())
 			begin := time.Now()
 			w := &queuedWrite{cmd: row.cmd, done: make(chan struct{})}
 			if !b.addWrite(w) || w.out.Decision.Verdict.Kind != policy.Ended || len(w.out.Decision.Mitigations) != 10_000 {

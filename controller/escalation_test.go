@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/schedule"
 )
 
 // applyWithTwoSteps returns a command that applies the base documents with a policy that starts
@@ -139,7 +140,7 @@ func TestObserveModeStopsEscalation(t *testing.T) {
 // be legitimate is cleared by a later signal for the same attack, but not by one from another
 // detector.
 func TestOnlySameAttackClearsMayBeLegitimateFlag(t *testing.T) {
-	b := &batch{state: policy.NewState(), batchCache: newSignalCache(), termCache: newSignalCache(), at: time.Now()}
+	b := &batch{state: policy.NewState(), batchCache: schedule.NewCache(), termCache: schedule.NewCache(), at: time.Now()}
 	// The rows are consecutive signals for one mitigation. crowd is the signal's MayBeLegitimate,
 	// and want is the mitigation's flag afterwards.
 	for i, row := range []struct {
@@ -149,7 +150,7 @@ func TestOnlySameAttackClearsMayBeLegitimateFlag(t *testing.T) {
 		sig := signal(row.source, "a", 1, "203.0.113.9/32")
 		sig.Proposal = &attack.Proposal{MayBeLegitimate: row.crowd}
 		b.recordOngoingAttack(&sig, policy.Verdict{Kind: policy.Merged, Mitigation: 1})
-		if last := b.batchCache.reported[1]; last.mayBeLegitimate(b.at) != row.want {
+		if last := b.batchCache.Reported[1]; last.MayBeLegitimate(b.at) != row.want {
 			t.Errorf("after report %d: mayBeLegitimate = %t, want %t (last report: %+v)", i+1, !row.want, row.want, last)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/schedule"
 )
 
 // slowDisk is a log store that takes 10 ms for each write.
@@ -130,7 +131,7 @@ type timedSession struct {
 
 func newTimedSession(t *testing.T, each time.Duration) *timedSession {
 	t.Helper()
-	s := &leaderSession{decider: &decider{queue: newQueue(4 * maxChunkSignals)}, cache: newSignalCache()}
+	s := &leaderSession{decider: &decider{queue: newQueue(4 * maxChunkSignals)}, cache: schedule.NewCache()}
 	s.queue.start()
 	return &timedSession{leaderSession: s, fsm: manyMitigations(t, 0), perSignal: each}
 }

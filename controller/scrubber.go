@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/policy"
-	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/schedule"
 )
 
 // ratesFreshness is how long the reported traffic rates of diversions to scrubbers remain valid.
@@ -45,12 +45,6 @@ func (s *leaderSession) scrubberRequest(now time.Time) *decide.ScrubberRequest {
 	return req
 }
 
-// divertedSignal is the last signal of an attack that is diverted to a scrubber.
-type divertedSignal struct {
-	by  policy.Principal
-	sig attack.Signal
-}
-
 // replayDivertedSignals handles the mitigations that this batch ended because their scrubber is
 // unavailable: it decides the last signal of each of their attacks again. The next matching policy
 // thus takes over in the same log entry, without a gap, even if the detector reports only once.
@@ -63,12 +57,12 @@ func (b *batch) replayDivertedSignals() {
 			continue
 		}
 		for _, c := range was.AllCauses(b.base) {
-			k := attackKey{c.Source, c.AttackID}
-			if _, judged := b.batchCache.get(k); judged {
+			k := schedule.AttackKey{Source: c.Source, AttackID: c.AttackID}
+			if _, judged := b.batchCache.Get(k); judged {
 				continue
 			}
-			if last, ok := b.termCache.get(k); ok && last.diverted != nil {
-				b.decideSignal(last.diverted.by, &last.diverted.sig)
+			if last, ok := b.termCache.Get(k); ok && last.Diverted != nil {
+				b.decideSignal(last.Diverted.By, &last.Diverted.Sig)
 			}
 		}
 	}

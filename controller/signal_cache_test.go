@@ -6,6 +6,7 @@ import (
 
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/schedule"
 )
 
 // TestMitigationRateIsLargestRecentAttack checks that the leader uses the rate of the largest
@@ -30,14 +31,14 @@ func TestMitigationRateIsLargestRecentAttack(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
-			term, now := newSignalCache(), time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
+			term, now := schedule.NewCache(), time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
 			for _, r := range row.reports {
 				now = now.Add(r.after)
-				b := &batch{state: policy.NewState(), at: now, termCache: term, batchCache: newSignalCache()}
+				b := &batch{state: policy.NewState(), at: now, termCache: term, batchCache: schedule.NewCache()}
 				b.recordOngoingAttack(&attack.Signal{Source: "fnm", AttackID: r.attack, BitsPerSecond: r.gigabits * 1e9}, policy.Verdict{Kind: policy.Merged, Mitigation: 1})
-				term.merge(b.batchCache, now)
+				term.Merge(b.batchCache, now)
 			}
-			if got := 8 * float64(term.reported[1].rate) / 1e9; got != row.want {
+			if got := 8 * float64(term.Reported[1].Rate) / 1e9; got != row.want {
 				t.Errorf("rate = %vGbps, want %vGbps", got, row.want)
 			}
 		})
@@ -49,8 +50,8 @@ func TestMitigationRateIsLargestRecentAttack(t *testing.T) {
 // finding all of them takes three scans.
 func TestRenewalScansFindEveryDueMitigation(t *testing.T) {
 	t.Parallel()
-	const n, parts = 2 * lookupsPerScan, 3
-	s, m := manyMitigations(t, n).state.Load(), newSignalCache()
+	const n, parts = 2 * schedule.LookupsPerScan, 3
+	s, m := manyMitigations(t, n).state.Load(), schedule.NewCache()
 	began := s.At()
 	change := func(edit func(*policy.Mitigation)) {
 		t.Helper()
@@ -66,15 +67,15 @@ func TestRenewalScansFindEveryDueMitigation(t *testing.T) {
 		}
 	}
 	change(func(mit *policy.Mitigation) {
-		mit.Origin, m.reported[mit.ID] = policy.FromPolicy, lastReport{renewalAt: began.Add(time.Minute)}
+		mit.Origin, m.Reported[mit.ID] = policy.FromPolicy, schedule.LastReport{RenewalAt: began.Add(time.Minute)}
 	})
-	renewed := func(after time.Duration) int { return len(m.renewalRequest(s, began.Add(after)).IDs) }
+	renewed := func(after time.Duration) int { return len(m.RenewalRequest(s, began.Add(after)).IDs) }
 	if early, due := renewed(2*time.Minute), renewed(9*time.Minute); early != 0 || due != n {
 		t.Errorf("%d renewals before half of the lifetime and %d after it, want 0 and %d", early, due, n)
 	}
 	change(func(mit *policy.Mitigation) { mit.Expires = began.Add(3 * time.Minute) })
-	if first := renewed(2 * time.Minute); first == 0 || first > lookupsPerScan {
-		t.Errorf("the first scan found %d of %d shortened mitigations, want 1 to %d", first, n, lookupsPerScan)
+	if first := renewed(2 * time.Minute); first == 0 || first > schedule.LookupsPerScan {
+		t.Errorf("the first scan found %d of %d shortened mitigations, want 1 to %d", first, n, schedule.LookupsPerScan)
 	}
 	for range parts - 2 {
 		renewed(2 * time.Minute)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/schedule"
 )
 
 // Status describes the raft role and the health of a node.
@@ -133,7 +134,7 @@ func (c *Controller) leaseRemaining() time.Duration {
 // ends. The result is the earlier of these times, plus the time for which routers retain the rules
 // of a terminated speaker (Config.Restart).
 func (c *Controller) GoneAtLatest(m *policy.Mitigation) time.Time {
-	return minTime(m.Expires.Add(c.cfg.Restart), c.SilentAtLatest())
+	return schedule.MinTime(m.Expires.Add(c.cfg.Restart), c.SilentAtLatest())
 }
 
 // SilentAtLatest returns the log time by which the routers have dropped all routes of a node that

@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/schedule"
 )
 
 // inCluster runs f on a cluster of n nodes to which the base documents have been applied.
@@ -286,7 +287,7 @@ func TestRenewalDoesNotReviveExpiredMitigation(t *testing.T) {
 	cp := *m
 	cp.ID, cp.Expires = 2, late.Add(time.Second)
 	f.Apply(&raft.Log{Index: uint64(s.Index()) + 1, Data: f.mustPack(t, s.Index(), s.At(), &policy.PutMitigation{Mitigation: &cp})})
-	b := newBatch(slog.New(slog.DiscardHandler), f.packer, f.state.Load(), late, newSignalCache())
+	b := newBatch(slog.New(slog.DiscardHandler), f.packer, f.state.Load(), late, schedule.NewCache())
 	for _, r := range []decide.Request{&decide.RenewRequest{IDs: []policy.MitigationID{1, 2}}, &decide.ExpireRequest{}} {
 		if err := b.addLeaderCommand(Command{By: "member/n1", Request: r}); err != nil {
 			t.Fatal(err)

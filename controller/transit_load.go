@@ -120,3 +120,48 @@ func (c *Controller) Loads() []policy.LinkLoad {
 func (c *Controller) logTime() time.Time {
 	return c.tracker.lastSync().logTimeAt(c.State(), c.deps.Elapsed())
 }
+
+// baselineReport holds the results of baseline checks, and the log time of their report.
+type baselineReport struct {
+	checks []policy.BaselineCheck
+	at     time.Time
+}
+
+// ReportBaselines replaces the results of the checks that decide.WantedBaselineChecks asks for. The
+// leader uses them for merged rules within a second. The caller must not modify them afterwards.
+func (c *Controller) ReportBaselines(checks []policy.BaselineCheck) {
+	c.loads.baselines.Store(&baselineReport{checks: checks, at: c.logTime()})
+}
+
+// baselinesSince returns the latest baseline checks, or nil if they were reported before t or the
+// receiver is nil.
+func (x *linkLoads) baselinesSince(t time.Time) []policy.BaselineCheck {
+	if x == nil {
+		return nil
+	}
+	if r := x.baselines.Load(); r != nil && !r.at.Before(t) {
+		return r.checks
+	}
+	return nil
+}
+
+// ReportOutbound replaces this node's check for traffic from unassigned addresses, and sets its time.
+// The leader ends the affected mitigations at once. The caller must not modify the check afterwards.
+func (c *Controller) ReportOutbound(check policy.OutboundCheck) {
+	check.At = c.logTime()
+	c.loads.outbound.Store(&check)
+	if c.State().ActiveCountOf(policy.UnassignedID) > 0 {
+		select {
+		case c.loads.full <- struct{}{}: // This starts the leader's periodic checks early.
+		default:
+		}
+	}
+}
+
+// withOutboundFlowCheck returns e with the latest check of the outbound flows. The receiver may be nil.
+func (x *linkLoads) withOutboundFlowCheck(e policy.Entry) policy.Entry {
+	if x != nil {
+		e.Outbound = x.outbound.Load()
+	}
+	return e
+}

@@ -210,7 +210,7 @@ func (k *oracle) couldNarrow(w *world, rec *mitigationRecord, m *policy.Mitigati
 	var one netip.Prefix
 	for key := range rec.causes {
 		said := k.signals[key]
-		if len(said) == 0 || len(said[len(said)-1].Targets) != 1 || k.restrictions.isQuarantined(key.source, w.logTime()) {
+		if len(said) == 0 || len(said[len(said)-1].Targets) != 1 || k.restrictions.isQuarantined(key.Source, w.logTime()) {
 			return false
 		}
 		last := said[len(said)-1]

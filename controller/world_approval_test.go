@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/schedule"
 )
 
 // pendingMitigation is the oracle's model of a mitigation that awaits approval.
@@ -117,7 +118,7 @@ func (k *oracle) recordChange(w *world, by policy.Principal, r *decide.ChangeReq
 	case was.Announced() && is.Announced():
 		return broken(name, "M%d replaced M%d, but both are announced", is.ID, was.ID)
 	}
-	rec := &mitigationRecord{lifetime: k.replacementLifetime(w, r), causes: map[attackKey]bool{}, allCauses: map[attackKey]bool{}, breakGlassUntil: k.records[r.ID].breakGlassUntil}
+	rec := &mitigationRecord{lifetime: k.replacementLifetime(w, r), causes: map[schedule.AttackKey]bool{}, allCauses: map[schedule.AttackKey]bool{}, breakGlassUntil: k.records[r.ID].breakGlassUntil}
 	if v.Reason.Code == reason.BreakGlass {
 		rec.breakGlassUntil = w.logTime().Add(breakGlassLifetime(w.model.safeguards))
 	} else if err := w.checkNeedsNoApproval(is, string(by)); err != nil {
@@ -160,7 +161,7 @@ func (k *oracle) recordPendingSignal(w *world, s *attack.Signal, id policy.Mitig
 // newMitigationRecord returns the initial record of a mitigation that policy p starts. p may be
 // nil.
 func newMitigationRecord(p *inventory.Policy) mitigationRecord {
-	rec := mitigationRecord{causes: map[attackKey]bool{}, allCauses: map[attackKey]bool{}, steps: 1}
+	rec := mitigationRecord{causes: map[schedule.AttackKey]bool{}, allCauses: map[schedule.AttackKey]bool{}, steps: 1}
 	if p != nil {
 		rec.quiet, rec.relax, rec.relaxAsks, rec.steps = p.Quiet, p.Relax == inventory.RelaxAuto || p.Relax == inventory.RelaxApprove, p.Relax == inventory.RelaxApprove, max(1, len(p.Ladder))
 		rec.ladder = p.Ladder
@@ -225,11 +226,11 @@ func (k *oracle) startApproved(w *world, id policy.MitigationID, m *policy.Mitig
 	rec := x.initial
 	rec.lifetime, rec.source, rec.stepAt, rec.wideAt, rec.approved = x.lifetime, x.source, now, now, now
 	if rec.causes == nil {
-		rec.causes, rec.allCauses = map[attackKey]bool{}, map[attackKey]bool{}
+		rec.causes, rec.allCauses = map[schedule.AttackKey]bool{}, map[schedule.AttackKey]bool{}
 	}
 	k.records[id] = &rec
 	for _, c := range m.Causes {
-		if key := (attackKey{c.Source, c.AttackID}); k.ongoing[key] {
+		if key := (schedule.AttackKey{Source: c.Source, AttackID: c.AttackID}); k.ongoing[key] {
 			k.detachAttack(w, key, id)
 			rec.causes[key], rec.allCauses[key], k.byAttack[key] = true, true, id
 		}

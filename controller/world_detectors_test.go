@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/schedule"
 )
 
 // policyAction is an automatic start or escalation step.
@@ -28,8 +29,8 @@ type policyAction struct {
 // detectorHistory records the times of a detector's verdicts that can count toward a quarantine.
 type detectorHistory struct {
 	wrong, conflicts, fast, answers []time.Time
-	wrongOf, conflictOf             map[attackKey]time.Time // latest time for each attack
-	last                            map[attackKey]reason.Code
+	wrongOf, conflictOf             map[schedule.AttackKey]time.Time // latest time for each attack
+	last                            map[schedule.AttackKey]reason.Code
 	// resetAt is the time of the last leader change or quarantine. Earlier events do not count.
 	resetAt time.Time
 }
@@ -37,13 +38,13 @@ type detectorHistory struct {
 const worldWindow = 10 * time.Minute // period over which a detector's verdicts are counted
 
 // recordSignal records a signal, and adds its verdict to the detector's history.
-func (k *oracle) recordSignal(w *world, key attackKey, s *attack.Signal, v policy.Verdict) {
+func (k *oracle) recordSignal(w *world, key schedule.AttackKey, s *attack.Signal, v policy.Verdict) {
 	if s.Drill || v.Reason.Code == reason.Malformed {
 		return
 	}
 	c := k.conduct[s.Source]
 	if c == nil {
-		c = &detectorHistory{wrongOf: map[attackKey]time.Time{}, conflictOf: map[attackKey]time.Time{}, last: map[attackKey]reason.Code{}}
+		c = &detectorHistory{wrongOf: map[schedule.AttackKey]time.Time{}, conflictOf: map[schedule.AttackKey]time.Time{}, last: map[schedule.AttackKey]reason.Code{}}
 		k.conduct[s.Source] = c
 	}
 	now := w.logTime()
@@ -160,7 +161,7 @@ func (sc *scene) checkAutoQuarantine() error {
 
 // distinct counts the attacks in the given map whose time is within the last five minutes, except
 // those that the leader may not have evaluated yet.
-func (c *detectorHistory) distinct(of map[attackKey]time.Time, now time.Time) (n int) {
+func (c *detectorHistory) distinct(of map[schedule.AttackKey]time.Time, now time.Time) (n int) {
 	for _, at := range of {
 		if at.After(c.resetAt) && at.After(now.Add(-worldWindow/2+2*worldSlack)) && now.Sub(at) > worldSlack {
 			n++
@@ -176,7 +177,7 @@ func (k *oracle) confidenceBySource(l *inventoryModel, s *attack.Signal) map[str
 	for key, said := range k.signals {
 		for i := range said {
 			if x := &said[i]; x.Vector == s.Vector && len(x.Targets) > 0 && within(s.Targets, x.Targets) {
-				best[key.source] = max(best[key.source], l.trust(key.source)*x.Confidence)
+				best[key.Source] = max(best[key.Source], l.trust(key.Source)*x.Confidence)
 			}
 		}
 	}
@@ -253,7 +254,7 @@ func (sc *scene) checkStepConfidence(m *policy.Mitigation, rec *mitigationRecord
 	for key := range rec.allCauses {
 		for _, s := range sc.oracle.signals[key] {
 			// The latest report may count unweighted.
-			best[key.source] = max(best[key.source], sc.model.trust(key.source)*s.Confidence, s.Confidence)
+			best[key.Source] = max(best[key.Source], sc.model.trust(key.Source)*s.Confidence, s.Confidence)
 		}
 	}
 	floor := sc.model.minConfidence(m.Action)

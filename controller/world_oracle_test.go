@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/schedule"
 )
 
 // oracle is the simulation's independent model of the mitigations. It is derived from requests and
@@ -18,13 +19,13 @@ import (
 // and how long it may remain after they end.
 type oracle struct {
 	records      map[policy.MitigationID]*mitigationRecord
-	byAttack     map[attackKey]policy.MitigationID
+	byAttack     map[schedule.AttackKey]policy.MitigationID
 	restrictions restrictions
-	ongoing      map[attackKey]bool // attacks that were reported and have not ended
+	ongoing      map[schedule.AttackKey]bool // attacks that were reported and have not ended
 	pending      map[policy.MitigationID]*pendingMitigation
 	orders       map[policy.ApprovalID]*waitingOrder
-	signals      map[attackKey][]timedSignal // recent signals of each attack since its last end
-	starts       []policyAction              // automatic starts and steps
+	signals      map[schedule.AttackKey][]timedSignal // recent signals of each attack since its last end
+	starts       []policyAction                       // automatic starts and steps
 	conduct      map[string]*detectorHistory
 	// moved holds the prefixes that customers use instead of their link addresses.
 	moved map[inventory.CustomerID][]netip.Prefix
@@ -45,7 +46,7 @@ type mitigationRecord struct {
 	deadline   time.Time     // latest time at which it may be announced
 	trueEnd    time.Duration // the deadline in simulated real time
 	longest    time.Duration // highest trueEnd so far, as a lagging node may miss a shortening
-	causes     map[attackKey]bool
+	causes     map[schedule.AttackKey]bool
 	quiet      time.Duration // quiet, steps and relax are from the policy at the start
 	steps      int
 	relax      bool
@@ -58,7 +59,7 @@ type mitigationRecord struct {
 	// The remaining fields record input from operators and detectors.
 	source          string // detector that started it, or empty for an operator
 	ladder          []inventory.Step
-	allCauses       map[attackKey]bool // attacks that are or were its causes
+	allCauses       map[schedule.AttackKey]bool // attacks that are or were its causes
 	relaxAsks       bool
 	approved        time.Time        // time of the latest approval
 	breakGlassUntil time.Time        // latest expiry if an approval was bypassed, otherwise zero
@@ -77,8 +78,8 @@ type mitigationRecord struct {
 
 func newOracle() *oracle {
 	return &oracle{
-		records: map[policy.MitigationID]*mitigationRecord{}, byAttack: map[attackKey]policy.MitigationID{}, restrictions: restrictions{quarantined: map[string]time.Time{}}, ongoing: map[attackKey]bool{},
-		pending: map[policy.MitigationID]*pendingMitigation{}, orders: map[policy.ApprovalID]*waitingOrder{}, signals: map[attackKey][]timedSignal{}, conduct: map[string]*detectorHistory{},
+		records: map[policy.MitigationID]*mitigationRecord{}, byAttack: map[schedule.AttackKey]policy.MitigationID{}, restrictions: restrictions{quarantined: map[string]time.Time{}}, ongoing: map[schedule.AttackKey]bool{},
+		pending: map[policy.MitigationID]*pendingMitigation{}, orders: map[policy.ApprovalID]*waitingOrder{}, signals: map[schedule.AttackKey][]timedSignal{}, conduct: map[string]*detectorHistory{},
 		moved: map[inventory.CustomerID][]netip.Prefix{}, lastFull: map[string]time.Time{},
 	}
 }
@@ -147,7 +148,7 @@ func (k *oracle) recordWrite(w *world, o *queuedWrite) error {
 		w.model.accepted(r)
 		w.checks.documentsChanged = true
 	case *decide.StartRequest:
-		rec := &mitigationRecord{lifetime: r.Lifetime, causes: map[attackKey]bool{}, allCauses: map[attackKey]bool{}}
+		rec := &mitigationRecord{lifetime: r.Lifetime, causes: map[schedule.AttackKey]bool{}, allCauses: map[schedule.AttackKey]bool{}}
 		if v.Reason.Code == reason.BreakGlass {
 			rec.breakGlassUntil = w.logTime().Add(breakGlassLifetime(w.model.safeguards))
 		} else if m, ok := w.newest().Mitigation(v.Mitigation); ok {
@@ -174,7 +175,7 @@ func (k *oracle) recordWrite(w *world, o *queuedWrite) error {
 // recordVerdict updates the oracle with the verdict on a signal, and returns an error if the
 // verdict violates an invariant.
 func (k *oracle) recordVerdict(w *world, s *attack.Signal, v policy.Verdict) error {
-	key := attackKey{s.Source, s.AttackID}
+	key := schedule.AttackKey{Source: s.Source, AttackID: s.AttackID}
 	k.recordSignal(w, key, s, v)
 	standsDown := v.Reason.Code == reason.NoSafeRule || v.Reason.Code == reason.Doubtful
 	if v.Kind == policy.Ended || standsDown {
@@ -235,7 +236,7 @@ func (k *oracle) recordVerdict(w *world, s *attack.Signal, v policy.Verdict) err
 	rec.causes[key], rec.allCauses[key], rec.emptyAt = true, true, time.Time{}
 	k.byAttack[key] = v.Mitigation
 	for _, c := range m.Causes { // confirming attacks, too uncertain alone, also keep it active
-		if other := (attackKey{c.Source, c.AttackID}); k.ongoing[other] && !rec.causes[other] {
+		if other := (schedule.AttackKey{Source: c.Source, AttackID: c.AttackID}); k.ongoing[other] && !rec.causes[other] {
 			k.detachAttack(w, other, v.Mitigation)
 			rec.causes[other], rec.allCauses[other], k.byAttack[other] = true, true, v.Mitigation
 		}
@@ -262,7 +263,7 @@ func (k *oracle) recordVerdict(w *world, s *attack.Signal, v policy.Verdict) err
 
 // detachAttack removes an attack from the causes of its mitigation, unless that is the mitigation
 // with the given ID.
-func (k *oracle) detachAttack(w *world, key attackKey, but policy.MitigationID) {
+func (k *oracle) detachAttack(w *world, key schedule.AttackKey, but policy.MitigationID) {
 	id := k.byAttack[key]
 	rec := k.records[id]
 	if rec == nil || id == but {

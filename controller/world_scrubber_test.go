@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/schedule"
 )
 
 const (
@@ -142,14 +143,14 @@ func (w *world) probe() {
 func (w *world) recordReplayedSignals(b *batch) error {
 	for was := range b.base.Diversions() {
 		for _, c := range was.AllCauses(b.base) {
-			k := attackKey{c.Source, c.AttackID}
-			last, ok := b.batchCache.get(k)
+			k := schedule.AttackKey{Source: c.Source, AttackID: c.AttackID}
+			last, ok := b.batchCache.Get(k)
 			said := w.oracle.signals[k]
-			if id := last.verdict.Mitigation; !ok || id == 0 || id == w.oracle.byAttack[k] || len(said) == 0 {
+			if id := last.Verdict.Mitigation; !ok || id == 0 || id == w.oracle.byAttack[k] || len(said) == 0 {
 				continue
 			}
 			w.count["answered again"]++
-			if err := w.oracle.recordVerdict(w, &said[len(said)-1].Signal, last.verdict); w.fault.isFatal(err) {
+			if err := w.oracle.recordVerdict(w, &said[len(said)-1].Signal, last.Verdict); w.fault.isFatal(err) {
 				return err
 			}
 		}

@@ -20,6 +20,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/schedule"
 )
 
 // world is a deterministic simulation of a network under attack, in virtual time. It has an
@@ -272,7 +273,7 @@ func (p *replica) catchUp() error {
 	p.paused = false
 	for _, o := range p.w.replicas {
 		if o.session != nil {
-			o.session.leaseAt = minTime(o.session.leaseAt, o.session.entryTime())
+			o.session.leaseAt = schedule.MinTime(o.session.leaseAt, o.session.entryTime())
 		}
 	}
 	p.w.wakeAt = p.w.now
@@ -331,7 +332,7 @@ func (w *world) elect(p *replica) {
 			continue
 		}
 		w.shadow = o
-		o.session = &leaderSession{decider: o.decider, anchor: p.session.anchor, start: p.session.start, cache: newSignalCache(), leaseAt: p.session.leaseAt}
+		o.session = &leaderSession{decider: o.decider, anchor: p.session.anchor, start: p.session.start, cache: schedule.NewCache(), leaseAt: p.session.leaseAt}
 		break
 	}
 	w.wakeAt, w.drifted, w.ledFrom = w.now, w.wall().Sub(w.logTime()), w.logTime()
@@ -404,7 +405,7 @@ func (w *world) settle() error {
 	}
 	if w.leader != nil {
 		w.wakeAt = w.now + max(min(w.leader.session.timeUntilNextWork(), time.Hour), time.Millisecond)
-		if mem := w.leader.session.cache; len(mem.reported)+len(mem.detectors)+len(w.scrubbers) > 0 {
+		if mem := w.leader.session.cache; len(mem.Reported)+len(mem.Detectors)+len(w.scrubbers) > 0 {
 			// A real leader would scan every second.
 			w.wakeAt = max(w.wakeAt, min(w.now+worldTick, w.dueAt()))
 		}

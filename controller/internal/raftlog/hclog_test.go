@@ -1,4 +1,4 @@
-package controller
+package raftlog
 
 import (
 	"bytes"
@@ -23,7 +23,7 @@ func TestRaftLoggerThrottlesRepeatedWarnings(t *testing.T) {
 		}
 		return a
 	}})
-	l := newRaftLogger(slog.New(text), func() wanted.Instant { return now })
+	l := New(slog.New(text), func() wanted.Instant { return now })
 	for i := range 130 { // one a second
 		now = wanted.Instant(i) * wanted.Instant(time.Second)
 		l.Named("x").Warn("failed to contact", "peer", "n2", "term", i)

@@ -1,4 +1,6 @@
-package controller
+// Package raftlog passes the log messages of hashicorp/raft to package slog, and throttles repeated
+// warnings.
+package raftlog
 
 import (
 	"context"
@@ -35,7 +37,9 @@ type raftLogger struct {
 
 var _ hclog.Logger = raftLogger{}
 
-func newRaftLogger(l *slog.Logger, elapsed func() wanted.Instant) hclog.Logger {
+// New returns a logger for raft that writes to l. The function elapsed is the clock for throttling
+// warnings.
+func New(l *slog.Logger, elapsed func() wanted.Instant) hclog.Logger {
 	return raftLogger{log: l, name: "raft", throttle: &warningThrottle{elapsed: elapsed, warnings: make(map[string]*throttledWarning)}}
 }
 
