@@ -657,7 +657,7 @@ func (w *world) recordResponses(b *batch) error {
 		v := o.out.Decision.Verdict
 		w.count[string(v.Reason.Code)]++
 		w.recordVerdictFact(string(o.cmd.By), v)
-		w.note("%s %s: %s", o.cmd.By, strings.TrimPrefix(fmt.Sprintf("%T", o.cmd.Request), "*policy."), v.Reason.Text)
+		w.note("%s %T: %s", o.cmd.By, o.cmd.Request, v.Reason.Text)
 		if d := o.out.Decision; d.Plan != nil && len(d.Changes) > 0 {
 			w.checks.givesUp = append(w.checks.givesUp, d.Plan.GivesUp...)
 		}

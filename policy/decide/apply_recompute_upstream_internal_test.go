@@ -9,6 +9,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide/internal/draft"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
@@ -32,11 +33,11 @@ func TestDeletingUpstreamRevertsToPreviousStep(t *testing.T) {
 	ladder := []inventory.Step{{Action: attack.Action{Kind: attack.Discard}}, {Action: attack.AskUpstream("a"), After: time.Minute}}
 	m := &policy.Mitigation{
 		ID: 1, Customer: "uni", Origin: policy.FromPolicy, Policy: "p", Phase: policy.Active, Created: start(), Expires: start().Add(time.Hour), Lifetime: time.Hour,
-		Targets: []netip.Prefix{to}, Cut: policy.Cut{Pieces: []netip.Prefix{to}}, Variants: policy.MatchAll(flowspec.IPv4), Matches: []flowspec.Match{withoutDestination(udp)},
+		Targets: []netip.Prefix{to}, Cut: policy.Cut{Pieces: []netip.Prefix{to}}, Variants: policy.MatchAll(flowspec.IPv4), Matches: []flowspec.Match{draft.WithoutDestination(udp)},
 		Ladder: ladder, Step: 1, StepSince: start(), Action: ladder[1].Action, Edges: []string{"e1"},
 		Rules: []flowspec.Rule{{Match: flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Destination(to)}}}},
 	}
-	s := apply(t, policy.NewState(), 1, &policy.PutLevel{Level: policy.LevelMax},
+	s := applyAt(t, policy.NewState(), 1, &policy.PutLevel{Level: policy.LevelMax},
 		&policy.PutDocument{Document: uni}, &policy.PutDocument{Document: router}, &policy.PutDocument{Document: provider}, &policy.PutMitigation{Mitigation: m})
 	d := Decide(s, &ApplyRequest{Deletes: []inventory.DocumentRef{{Kind: inventory.KindUpstream, Name: "a"}}}, policy.Entry{Index: 2, At: start().Add(time.Minute), By: "operator/alice"})
 	if len(d.Mitigations) != 1 {

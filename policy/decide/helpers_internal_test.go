@@ -1,24 +1,18 @@
 package decide
 
 import (
-	"fmt"
 	"reflect"
 	"testing"
 	"time"
 
 	"github.com/tidegate/tidegate/policy"
-	"github.com/tidegate/tidegate/policy/inventory"
 )
 
 func start() time.Time { return time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC) }
 
-func customerID(i int) inventory.CustomerID {
-	return inventory.CustomerID(fmt.Sprintf("customer%d", i))
-}
-
-// apply returns the State after log entry i with the changes cs, which is dated i seconds after
+// applyAt returns the State after log entry i with the changes cs, which is dated i seconds after
 // start.
-func apply(t *testing.T, s *policy.State, i policy.Index, cs ...policy.Change) *policy.State {
+func applyAt(t *testing.T, s *policy.State, i policy.Index, cs ...policy.Change) *policy.State {
 	t.Helper()
 	next, err := s.Apply(policy.Entry{Index: i, At: start().Add(time.Duration(i) * time.Second)}, cs)
 	if err != nil {

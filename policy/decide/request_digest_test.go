@@ -25,7 +25,7 @@ func TestRequestNamesAreCompleteAndStable(t *testing.T) {
 		RevokeCertificatesRequest ReviewUnassignedRequest MailedRequest ReportLinksRequest PlanLinksRequest FilterLinksRequest
 		QueueLettersRequest ScrubberRequest RemoveExceptionRequest AddExceptionRequest OffloadRequest TestRulesRequest FinishQualificationRequest
 		SetModeRequest`)
-	hashedtest.CheckNames(t, requestNames, want, "isRequest")
+	hashedtest.CheckNames(t, requestNames, want, "IsRequest")
 }
 
 // TestEveryRequestFieldIsHashedOnce checks that each field of each request type enters the

@@ -54,19 +54,17 @@ func CheckNames(t *testing.T, table map[reflect.Type]string, want []string, meth
 }
 
 // typesWithMethod returns the names of the types that declare the given method in the non-test
-// files of the current directory.
+// files of the current directory and of the packages in its folder internal.
 func typesWithMethod(t *testing.T, method string) []string {
 	t.Helper()
-	entries, err := os.ReadDir(".")
-	if err != nil {
-		t.Fatal(err)
-	}
+	own, _ := filepath.Glob("*.go") // The patterns are valid.
+	internal, _ := filepath.Glob("internal/*/*.go")
 	var types []string
-	for _, e := range entries {
-		if !strings.HasSuffix(e.Name(), ".go") || strings.HasSuffix(e.Name(), "_test.go") {
+	for _, name := range slices.Concat(own, internal) {
+		if strings.HasSuffix(name, "_test.go") {
 			continue
 		}
-		file, err := parser.ParseFile(token.NewFileSet(), e.Name(), nil, parser.SkipObjectResolution)
+		file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.SkipObjectResolution)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -193,7 +191,10 @@ func CheckReleased(t *testing.T, root string, table map[reflect.Type][]policy.Fi
 		// A line has the format "level 3: TYPE PLACE FIELD".
 		return strings.HasSuffix(strings.Fields(line)[2], "Request") != ofRequests
 	})
-	releasedName := strings.NewReplacer("decide.", "policy.", "PendingRequest", "Order", "PendingApproval", "Ask", "RequestScope", "Effect")
+	// The file has the names that the types had when they were first listed.
+	releasedName := strings.NewReplacer("signal.Request", "policy.SignalRequest", "apply.Request", "policy.ApplyRequest",
+		"offload.Request", "policy.OffloadRequest", "admin.", "policy.", "approval.", "policy.", "lifecycle.", "policy.",
+		"manual.", "policy.", "record.", "policy.", "PendingRequest", "Order", "PendingApproval", "Ask", "RequestScope", "Effect")
 	var got []string
 	for typ, places := range table {
 		for _, f := range places {

@@ -1,0 +1,65 @@
+// Package decision holds what all parts of package decide share: the Decision that they return,
+// refusals, the validation of a request's fields, and the texts that stored records contain.
+package decision
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/reason"
+)
+
+// Request is the input of Decide. It is implemented by pointers to the types in this package whose
+// names end in Request.
+type Request interface{ IsRequest() }
+
+// Decision is the result of evaluating a request, before anything is logged. If Verdict.Kind is
+// Refused, Changes is empty.
+type Decision struct {
+	Verdict policy.Verdict
+	// Violations lists the invalid fields of a malformed request. If it is not empty, Verdict is
+	// Refused with the code reason.Malformed.
+	Violations []reason.Violation
+	// Mitigations holds the mitigations that the decision starts, changes or ends, as they will be
+	// after the changes. If the request merely repeats an existing mitigation, it holds that one.
+	Mitigations []*policy.Mitigation
+	// Plan describes the effect of an Request on documents and mitigations.
+	Plan *ApplyPlan
+	// Changes holds the changes that must be passed to State.Apply for the decision to take effect.
+	Changes []policy.Change
+}
+
+// StaffName returns the lower-case name of an operator, approver or admin. It returns false for any
+// other principal.
+func StaffName(p policy.Principal) (name string, ok bool) {
+	role, name, _ := strings.Cut(strings.ToLower(p.Who()), "/")
+	return name, name != "" && slices.Contains([]string{"operator", "approver", "admin"}, role)
+}
+
+// MitigationUpdateDecision returns a decision that stores m, with the verdict Mitigated and the given reason.
+func MitigationUpdateDecision(code reason.Code, m *policy.Mitigation, text string) Decision {
+	return Decision{
+		Verdict:     policy.Verdict{Kind: policy.Mitigated, Mitigation: m.ID, Reason: reason.Reason{Code: code, Text: text}},
+		Mitigations: []*policy.Mitigation{m},
+		Changes:     []policy.Change{&policy.PutMitigation{Mitigation: m}},
+	}
+}
+
+// EndMitigation adds the end of m to the decision. The change omits a note that equals the entry's
+// reason, since the entry already holds it.
+func (d *Decision) EndMitigation(m *policy.Mitigation, cause policy.EndCause, note string, e policy.Entry) {
+	cp := *m
+	cp.Finish(cause, note, e)
+	d.Mitigations = append(d.Mitigations, &cp)
+	if note == e.Reason {
+		note = ""
+	}
+	d.Changes = append(d.Changes, &policy.EndMitigation{ID: m.ID, Cause: cause, Note: note})
+}
+
+// Observef returns a decision with the verdict Observed, a formatted reason and no changes.
+func Observef(code reason.Code, id policy.MitigationID, format string, args ...any) Decision {
+	return Decision{Verdict: policy.Verdict{Kind: policy.Observed, Reason: reason.Reason{Code: code, Text: fmt.Sprintf(format, args...)}, Mitigation: id}}
+}

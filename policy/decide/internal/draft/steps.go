@@ -1,0 +1,30 @@
+package draft
+
+import (
+	"iter"
+
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
+)
+
+// stepsInForce yields, for every active mitigation, its current escalation step and the earlier
+// steps that it keeps in force.
+func stepsInForce(s *policy.State) iter.Seq[*policy.Mitigation] {
+	return func(yield func(*policy.Mitigation) bool) {
+		for m := range s.Active() {
+			for step := range m.InForce {
+				if !yield(step) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// FirstAction returns the action of the first escalation step of m.
+func FirstAction(m *policy.Mitigation) attack.Action {
+	if len(m.Ladder) > 0 {
+		return m.Ladder[0].Action
+	}
+	return m.Action
+}
