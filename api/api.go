@@ -60,15 +60,16 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // Decider evaluates signals and operator commands. Report and Write work only on the leader, and
 // return *controller.NotLeaderError on other nodes.
 type Decider interface {
-	Report(ctx context.Context, by policy.Principal, signals []attack.Signal) ([]policy.Verdict, error)
+	Report(ctx context.Context, by record.Principal, signals []attack.Signal) ([]record.Verdict, error)
 	Write(ctx context.Context, c controller.Command) (controller.Outcome, error)
-	Preview(ctx context.Context, c controller.Command) (decide.Decision, policy.Index, error)
+	Preview(ctx context.Context, c controller.Command) (decide.Decision, record.Index, error)
 	// Transfer transfers leadership to the named member, or to any member if to is empty.
 	Transfer(ctx context.Context, to string) error
 }
@@ -104,15 +105,15 @@ type View interface {
 // SilentAtLatest for all routes.
 type Announcer interface {
 	SpeakerStatus(routes wanted.Part) wanted.Status
-	GoneAtLatest(m *policy.Mitigation) time.Time
+	GoneAtLatest(m *record.Mitigation) time.Time
 	SilentAtLatest() time.Time
 }
 
 // Loads records and returns the load of the transit circuits to upstreams. Only the leader has this
 // data: it keeps the loads that were reported during its term.
 type Loads interface {
-	ReportLoad(l policy.LinkLoad)
-	Loads() []policy.LinkLoad
+	ReportLoad(l record.LinkLoad)
+	Loads() []record.LinkLoad
 }
 
 // Certificate describes the node's own TLS certificate. *auth.Keys implements it.
@@ -279,7 +280,7 @@ type Server struct {
 
 	// refusedMatches marks the mitigations that match on packet length or TCP flags and that a
 	// router refused, as of the leader's last delivery check; see recordRefusedMatches.
-	refusedMatches atomic.Pointer[map[policy.MitigationID]bool]
+	refusedMatches atomic.Pointer[map[record.MitigationID]bool]
 
 	scheduler      *analyzer.Scheduler
 	suggestLimiter *analyzer.Limiter

@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -47,7 +48,7 @@ func TestScrubberDocumentRoundTrip(t *testing.T) {
 
 // addDivertedMitigation stores m in a new lab as a mitigation of customer uni-a that uses scrubber
 // dc1. It returns the mitigation as shown to a viewer and to the customer.
-func addDivertedMitigation(t *testing.T, m *policy.Mitigation, rule string) (viewer, customer *pb.Mitigation) {
+func addDivertedMitigation(t *testing.T, m *record.Mitigation, rule string) (viewer, customer *pb.Mitigation) {
 	t.Helper()
 	l := newLab(t, "n1")
 	l.loadSample()
@@ -55,7 +56,7 @@ func addDivertedMitigation(t *testing.T, m *policy.Mitigation, rule string) (vie
 	if err != nil {
 		t.Fatal(err)
 	}
-	m.ID, m.Phase, m.Customer, m.Rules, m.Diversion.Scrubber = 1, policy.Active, "uni-a", []flowspec.Rule{r}, "dc1"
+	m.ID, m.Phase, m.Customer, m.Rules, m.Diversion.Scrubber = 1, record.Active, "uni-a", []flowspec.Rule{r}, "dc1"
 	m.Targets, m.Created, m.Expires = []netip.Prefix{netip.MustParsePrefix("203.0.113.9/32")}, labStart, labStart.Add(time.Hour)
 	m.Cut.Pieces = m.Targets
 	if err := l.fake.Put(&policy.PutMitigation{Mitigation: m}); err != nil {
@@ -80,13 +81,13 @@ func TestScrubberIsHiddenFromCustomer(t *testing.T) {
 	// is the scrubber.
 	for _, row := range []struct {
 		name, rule string
-		m          *policy.Mitigation
+		m          *record.Mitigation
 		want       string
 	}{
-		{"diverted", "=> redirect-ip 192.0.2.9", &policy.Mitigation{Origin: policy.FromPolicy, Action: hop, Ladder: ladder, Step: 1}, "dst 203.0.113.9/32 => scrubber (undisclosed)"},
+		{"diverted", "=> redirect-ip 192.0.2.9", &record.Mitigation{Origin: record.FromPolicy, Action: hop, Ladder: ladder, Step: 1}, "dst 203.0.113.9/32 => scrubber (undisclosed)"},
 		{
 			"a step that awaits approval", "proto udp => discard",
-			&policy.Mitigation{Origin: policy.FromPolicy, Action: discard, Ladder: ladder, Awaits: policy.PendingApproval{Kind: policy.AskStep, Step: 1}}, "step 2 of 2, scrubber (undisclosed)",
+			&record.Mitigation{Origin: record.FromPolicy, Action: discard, Ladder: ladder, Awaits: record.PendingApproval{Kind: record.AskStep, Step: 1}}, "step 2 of 2, scrubber (undisclosed)",
 		},
 	} {
 		t.Run(row.name, func(t *testing.T) {
@@ -105,8 +106,8 @@ func TestScrubberIsHiddenFromCustomer(t *testing.T) {
 // because its scrubber is down. Its history must still name the scrubber as the initial action, and
 // the customer must see the fallback but not the scrubber's name.
 func TestHistoryKeepsInitialActionAfterScrubberFails(t *testing.T) {
-	standby := policy.Diversion{Standby: reason.ScrubberUnavailable.Textf("scrubber dc1 is down")}
-	viewer, customer := addDivertedMitigation(t, &policy.Mitigation{Origin: policy.FromOperator, Action: attack.Action{Kind: attack.Discard}, Diversion: standby}, "proto udp => discard")
+	standby := record.Diversion{Standby: reason.ScrubberUnavailable.Textf("scrubber dc1 is down")}
+	viewer, customer := addDivertedMitigation(t, &record.Mitigation{Origin: record.FromOperator, Action: attack.Action{Kind: attack.Discard}, Diversion: standby}, "proto udp => discard")
 	if got := viewer.GetHistory()[0].GetText(); got != "scrubber dc1" {
 		t.Errorf("first history event = %q, want \"scrubber dc1\"", got)
 	}
@@ -143,19 +144,19 @@ func TestPendingApprovalHidesScrubberName(t *testing.T) {
 		{Action: attack.Scrub("dc1-east"), After: time.Minute},
 	}
 	why := reason.ScrubberUnavailable.Textf(stored)
-	kinds := []policy.PendingApproval{
-		{Kind: policy.AskStart, Why: why},
-		{Kind: policy.AskStep, Step: 1, Why: why},
-		{Kind: policy.AskRelax, Step: 0, Why: why},
-		{Kind: policy.AskExtend, Lifetime: time.Hour, Why: why},
+	kinds := []record.PendingApproval{
+		{Kind: record.AskStart, Why: why},
+		{Kind: record.AskStep, Step: 1, Why: why},
+		{Kind: record.AskRelax, Step: 0, Why: why},
+		{Kind: record.AskExtend, Lifetime: time.Hour, Why: why},
 	}
 	for _, awaits := range kinds {
 		t.Run(string(awaits.Kind), func(t *testing.T) {
-			m := &policy.Mitigation{
-				Origin: policy.FromPolicy, Action: attack.Scrub("dc1"), Ladder: ladder, Awaits: awaits,
+			m := &record.Mitigation{
+				Origin: record.FromPolicy, Action: attack.Scrub("dc1"), Ladder: ladder, Awaits: awaits,
 				Reason:  why,
 				Notes:   []string{stored},
-				History: []policy.Event{{What: policy.EventFellBack, By: "node/leader", Text: stored}},
+				History: []record.Event{{What: record.EventFellBack, By: "node/leader", Text: stored}},
 			}
 			_, customer := addDivertedMitigation(t, m, "=> redirect 65001:666")
 			if got := customer.String(); strings.Contains(got, "dc1") || strings.Contains(got, "east") {

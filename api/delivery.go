@@ -15,20 +15,21 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // Unreached returns the announced mitigations in ms that no router receives or enforces, each with
 // the reason. It summarises the per-router results of Deliveries.
-func (s *Server) Unreached(ctx context.Context, st *policy.State, ms []*policy.Mitigation) map[policy.MitigationID]incident.Unreached {
-	out := make(map[policy.MitigationID]incident.Unreached)
+func (s *Server) Unreached(ctx context.Context, st *policy.State, ms []*record.Mitigation) map[record.MitigationID]incident.Unreached {
+	out := make(map[record.MitigationID]incident.Unreached)
 	if len(ms) == 0 {
 		return out
 	}
 	nodes := s.queryAllNodes(ctx, wanted.Part{})
 	peers := delivery.CollectSessions(nodes)
 	deliveries := s.computeDeliveries(ctx, st, ms, nodes)
-	found := make(map[policy.Audience]*delivery.RecipientSessions)
+	found := make(map[record.Audience]*delivery.RecipientSessions)
 	for _, m := range ms {
 		if !m.Announced() {
 			continue
@@ -62,7 +63,7 @@ func (s *Server) Unreached(ctx context.Context, st *policy.State, ms []*policy.M
 // checks only the first incident.MaxVictims mitigations in ms. If no router at all has an
 // established session, it also lists the routers under the key incident.AnyMitigation. Upstream
 // sessions are ignored for that purpose.
-func (s *Server) findRoutersLackingRules(ctx context.Context, st *policy.State, ms []*policy.Mitigation) incident.Lacking {
+func (s *Server) findRoutersLackingRules(ctx context.Context, st *policy.State, ms []*record.Mitigation) incident.Lacking {
 	out := incident.Lacking{}
 	routers := slices.Collect(st.Routers())
 	if len(routers) == 0 {
@@ -96,20 +97,20 @@ func (s *Server) findRoutersLackingRules(ctx context.Context, st *policy.State, 
 // rules, whether the router actually has them. It combines the sessions of all nodes, the rules
 // that speakers withhold, and the routers' own reports. A route reflector represents its clients.
 // Mitigations may share a slice, so the caller must not modify the slices.
-func (s *Server) Deliveries(ctx context.Context, st *policy.State, ms []*policy.Mitigation) map[policy.MitigationID][]incident.Delivery {
+func (s *Server) Deliveries(ctx context.Context, st *policy.State, ms []*record.Mitigation) map[record.MitigationID][]incident.Delivery {
 	return s.computeDeliveries(ctx, st, ms, s.queryAllNodes(ctx, wanted.Part{}))
 }
 
 // computeDeliveries implements Deliveries, given the status of all nodes. If the session states do
 // not show whether a mitigation's rules were delivered, it queries the nodes again for those rules.
-func (s *Server) computeDeliveries(ctx context.Context, st *policy.State, ms []*policy.Mitigation, nodes []delivery.NodeStatus) map[policy.MitigationID][]incident.Delivery {
+func (s *Server) computeDeliveries(ctx context.Context, st *policy.State, ms []*record.Mitigation, nodes []delivery.NodeStatus) map[record.MitigationID][]incident.Delivery {
 	view := delivery.View{State: st, Sessions: delivery.CollectSessions(nodes), MayLackRules: map[string]bool{}, Evidence: delivery.NewEvidenceIndex(nil, s.deps.Now())}
 	for _, source := range mergeCounterSources(nodes) {
 		view.MayLackRules[source.GetRouter()] = source.GetProblem() != "" || source.GetRulesAbsent() > 0
 	}
-	out := make(map[policy.MitigationID][]incident.Delivery, len(ms))
-	byAudience := map[policy.Audience][]incident.Delivery{}
-	var doubtful []*policy.Mitigation
+	out := make(map[record.MitigationID][]incident.Delivery, len(ms))
+	byAudience := map[record.Audience][]incident.Delivery{}
+	var doubtful []*record.Mitigation
 	var keys []flowspec.Key
 	for _, m := range ms {
 		if !m.Announced() {
@@ -174,7 +175,7 @@ func (s *signalService) addDeliveryCautions(verdicts []*pb.Verdict) {
 
 // deliveryCaution returns a warning that names the routers which do not receive m, according to the
 // cached session report. It returns "" if all routers receive m, or if there is no recent report.
-func (s *Server) deliveryCaution(st *policy.State, m *policy.Mitigation, report func() (*delivery.SessionReport, time.Duration)) string {
+func (s *Server) deliveryCaution(st *policy.State, m *record.Mitigation, report func() (*delivery.SessionReport, time.Duration)) string {
 	names := delivery.UnquarantinedRouters(st, m, st.Receivers(m))
 	if len(names) == 0 || len(m.Rules) == 0 {
 		return fmt.Sprintf("%s is committed, but there is no router to receive it", convert.FormatID(m.ID))

@@ -27,6 +27,7 @@ import (
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -49,7 +50,7 @@ func runOrForward[T any, P responsePointer[T]](ctx context.Context, s *Server, m
 		return nil, err
 	}
 	if w, ok := any(out).(interface{ GetWrite() *pb.WriteInfo }); ok {
-		s.waitForIndex(ctx, policy.Index(w.GetWrite().GetIndex()))
+		s.waitForIndex(ctx, record.Index(w.GetWrite().GetIndex()))
 	}
 	return out, nil
 }
@@ -61,7 +62,7 @@ const maxApplyWait = time.Second
 // waitForIndex waits until this node has applied the log entry at index, so that a client can read
 // its own writes from this node. It gives up after maxApplyWait, because the write has succeeded
 // even if this node lags behind.
-func (s *Server) waitForIndex(ctx context.Context, index policy.Index) {
+func (s *Server) waitForIndex(ctx context.Context, index record.Index) {
 	t := time.NewTimer(maxApplyWait)
 	defer t.Stop()
 	for {

@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -43,7 +44,7 @@ func TestLinkFloodVerdictWarnsOfSaturatedCircuit(t *testing.T) {
 	// The circuit to transit-a is now full, and the flood accounts for 8 of its 10 Gbit/s.
 	node := l.nodes["n1"]
 	node.attacks.ObserveCircuits(node.ctrl.State(), []incident.CircuitReading{{
-		Upstream: u, Load: policy.LinkLoad{Upstream: u.Name, Rate: u.Capacity, At: labStart},
+		Upstream: u, Load: record.LinkLoad{Upstream: u.Name, Rate: u.Capacity, At: labStart},
 		Floods: []*pb.CircuitFlood{{Owner: "link", Targets: []string{"198.19.8.2/32"}, BitsPerSecond: 8e9}},
 	}}, labStart)
 	if got := report("during"); got.GetText() != usual.GetText() || !strings.HasSuffix(got.GetCaution(), "tidegate upstream request transit-a") {

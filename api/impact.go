@@ -21,6 +21,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -51,12 +52,12 @@ type cachedImpact struct {
 // estimateImpact estimates the effect of the rules of m on recent traffic. It returns nil if m is
 // nil, has ended or has no rules, or if there is no flow store that implements flow.Sampler. If the
 // query fails, the result's Unknown field states why.
-func (s *Server) estimateImpact(ctx context.Context, st *policy.State, m *policy.Mitigation) *pb.Impact {
+func (s *Server) estimateImpact(ctx context.Context, st *policy.State, m *record.Mitigation) *pb.Impact {
 	store, ok := s.deps.Flows.(flow.Sampler)
 	if !ok || m == nil {
 		return nil
 	}
-	if len(m.Rules) == 0 || m.Phase == policy.Over {
+	if len(m.Rules) == 0 || m.Phase == record.Over {
 		return nil
 	}
 	if m.Action.Divert {
@@ -96,7 +97,7 @@ func (s *Server) estimateImpact(ctx context.Context, st *policy.State, m *policy
 
 // impactQuery returns the flow store query that estimates the impact of the rules of m. The
 // argument reported is the time of the attack's first report.
-func impactQuery(st *policy.State, m *policy.Mitigation, reported time.Time) *impact.Query {
+func impactQuery(st *policy.State, m *record.Mitigation, reported time.Time) *impact.Query {
 	routers, clients := st.Enforcing(st.Receivers(m))
 	q := &impact.Query{Victim: impact.Victim{Targets: m.Targets}, Rules: m.Rules, Routers: routers + clients}
 	if v, err := impact.VictimOf(st, m.Targets); err == nil {
@@ -113,16 +114,16 @@ func impactQuery(st *policy.State, m *policy.Mitigation, reported time.Time) *im
 // currentAndRemainingRules returns two lists of rules for the address space of m's customer. The first
 // holds the rules that are announced now. The second holds the rules that would stay announced
 // alongside m, so it omits those of m and of the mitigation that m replaces.
-func currentAndRemainingRules(st *policy.State, m *policy.Mitigation, space []netip.Prefix) (before, beside []signature.Rule) {
-	all := slices.DeleteFunc(slices.Collect(st.ActiveOf(m.Customer)), func(o *policy.Mitigation) bool { return !o.Announced() })
+func currentAndRemainingRules(st *policy.State, m *record.Mitigation, space []netip.Prefix) (before, beside []signature.Rule) {
+	all := slices.DeleteFunc(slices.Collect(st.ActiveOf(m.Customer)), func(o *record.Mitigation) bool { return !o.Announced() })
 	before = impact.RulesInForce(st, all, space)
-	all = slices.DeleteFunc(all, func(o *policy.Mitigation) bool { return o.ID == m.ID || o.ID == m.Replaces })
+	all = slices.DeleteFunc(all, func(o *record.Mitigation) bool { return o.ID == m.ID || o.ID == m.Replaces })
 	return before, impact.RulesInForce(st, all, space)
 }
 
 // firstReportTime returns the time of the earliest report of an attack on the targets of m, or the
 // zero time if there is none.
-func (s *Server) firstReportTime(st *policy.State, m *policy.Mitigation) (first time.Time) {
+func (s *Server) firstReportTime(st *policy.State, m *record.Mitigation) (first time.Time) {
 	add := func(t time.Time) {
 		if first.IsZero() || t.Before(first) {
 			first = t
@@ -168,7 +169,7 @@ const collateralTimeout = 300 * time.Millisecond
 // submitWithCollateralEstimates submits signals to the controller and returns their verdicts in the
 // same order. Signals that need an estimate of collateral damage from the flow store are submitted
 // last, so that they do not delay the others. Later signals of the same attacks wait with them.
-func (s *signalService) submitWithCollateralEstimates(ctx context.Context, by policy.Principal, signals []attack.Signal) ([]policy.Verdict, error) {
+func (s *signalService) submitWithCollateralEstimates(ctx context.Context, by record.Principal, signals []attack.Signal) ([]record.Verdict, error) {
 	if _, leads, _ := s.ctrl.Leader(); !leads || !decide.LimitsCollateral(s.ctrl.State()) {
 		return s.ctrl.Report(ctx, by, signals)
 	}
@@ -181,7 +182,7 @@ func (s *signalService) submitWithCollateralEstimates(ctx context.Context, by po
 			immediate = append(immediate, i)
 		}
 	}
-	verdicts := make([]policy.Verdict, len(signals))
+	verdicts := make([]record.Verdict, len(signals))
 	reportSubset := func(which []int) error {
 		if len(which) == 0 {
 			return nil
@@ -215,7 +216,7 @@ func (s *signalService) submitWithCollateralEstimates(ctx context.Context, by po
 // mitigationNeedingEstimate returns the mitigation that sig would start, if that mitigation needs
 // an estimate of its collateral damage. That is the case if its policy sets max_collateral and it
 // would need approval without an estimate. Otherwise the result is nil.
-func (s *signalService) mitigationNeedingEstimate(ctx context.Context, by policy.Principal, sig *attack.Signal) *policy.Mitigation {
+func (s *signalService) mitigationNeedingEstimate(ctx context.Context, by record.Principal, sig *attack.Signal) *record.Mitigation {
 	st := s.ctrl.State()
 	if !decide.LimitsCollateralOf(st, sig, s.deps.Now()) {
 		return nil
@@ -225,11 +226,11 @@ func (s *signalService) mitigationNeedingEstimate(ctx context.Context, by policy
 	// the signal as a real one.
 	withoutDrill.Drill = false
 	d, _, err := s.ctrl.Preview(ctx, controller.Command{By: by, Request: &decide.SignalRequest{Signal: withoutDrill}})
-	if err != nil || d.Verdict.Kind != policy.AwaitsApproval {
+	if err != nil || d.Verdict.Kind != record.AwaitsApproval {
 		return nil
 	}
 	m := mitigationOfDecision(st, d)
-	if m == nil || m.Awaits.Kind != policy.AskStart {
+	if m == nil || m.Awaits.Kind != record.AskStart {
 		return nil
 	}
 	if _, exists := st.Mitigation(m.ID); exists { // The mitigation is already awaiting approval.
@@ -240,7 +241,7 @@ func (s *signalService) mitigationNeedingEstimate(ctx context.Context, by policy
 
 // estimateCollateral sets sig.Estimate to the share of legitimate traffic that the rules of m would
 // match, or to the reason why that share is unknown.
-func (s *signalService) estimateCollateral(ctx context.Context, m *policy.Mitigation, sig *attack.Signal) {
+func (s *signalService) estimateCollateral(ctx context.Context, m *record.Mitigation, sig *attack.Signal) {
 	e := &attack.Estimate{}
 	for _, r := range m.Rules {
 		e.Matches = append(e.Matches, r.Match)
@@ -273,7 +274,7 @@ func (s *signalService) estimateCollateral(ctx context.Context, m *policy.Mitiga
 // worstCaseImpactQuery returns a query for the largest amount of traffic that m could drop as it
 // escalates without approval. The query treats every rule as a discard rule. If a blackhole step
 // needs no approval, the query covers all traffic to the destinations of m.
-func worstCaseImpactQuery(st *policy.State, m *policy.Mitigation, reported time.Time) *impact.Query {
+func worstCaseImpactQuery(st *policy.State, m *record.Mitigation, reported time.Time) *impact.Query {
 	q := impactQuery(st, m, reported)
 	q.Rules = slices.Clone(q.Rules)
 	for i := range q.Rules {
@@ -288,12 +289,12 @@ func worstCaseImpactQuery(st *policy.State, m *policy.Mitigation, reported time.
 // recordRefusedMatches finds the mitigations in ms that match on packet length or TCP flags and
 // that a router refuses, and stores them in s.refusedMatches. A Linux router refuses such matches
 // while generic receive offload (GRO) is enabled.
-func (s *Server) recordRefusedMatches(ctx context.Context, st *policy.State, ms []*policy.Mitigation) {
+func (s *Server) recordRefusedMatches(ctx context.Context, st *policy.State, ms []*record.Mitigation) {
 	isDoubtful := func(r flowspec.Rule) bool {
 		return impact.HasCondition(r.Match, impact.ComponentsToAvoid(false))
 	}
-	ms = slices.DeleteFunc(slices.Clone(ms), func(m *policy.Mitigation) bool { return !slices.ContainsFunc(m.Rules, isDoubtful) })
-	refused := map[policy.MitigationID]bool{}
+	ms = slices.DeleteFunc(slices.Clone(ms), func(m *record.Mitigation) bool { return !slices.ContainsFunc(m.Rules, isDoubtful) })
+	refused := map[record.MitigationID]bool{}
 	if len(ms) > 0 {
 		for id, routers := range s.Deliveries(ctx, st, ms) {
 			refused[id] = slices.ContainsFunc(routers, func(d incident.Delivery) bool { return d.Refuses })
@@ -306,7 +307,7 @@ func (s *Server) recordRefusedMatches(ctx context.Context, st *policy.State, ms 
 // should derive them again. That is the case if a router refuses the rules, or if router counters
 // show fewer drops than estimated. The matches are returned as the detector wrote them in its
 // original message, the argument sent.
-func (s *Server) matchesContradictedByRouters(sig *attack.Signal, sent *pb.Signal, v policy.Verdict) (matches []string) {
+func (s *Server) matchesContradictedByRouters(sig *attack.Signal, sent *pb.Signal, v record.Verdict) (matches []string) {
 	effect := s.deps.Traffic.Effects().Attacks[incident.Key{Source: sig.Source, ID: sig.AttackID}]
 	misses := effect != nil && effect.Contradiction != "" && !effect.Overblocks
 	if refused := s.refusedMatches.Load(); refused != nil && (*refused)[v.Mitigation] {
@@ -333,7 +334,7 @@ func (s *Server) matchesContradictedByRouters(sig *attack.Signal, sent *pb.Signa
 // overblockingMatches returns all matches of a signal if routers drop far more traffic for the
 // signal's mitigation than estimated, and nil otherwise. It returns all of them because counters
 // are summed per mitigation and cannot identify the responsible match.
-func (s *Server) overblockingMatches(sig *attack.Signal, sent *pb.Signal, v policy.Verdict) (matches []string) {
+func (s *Server) overblockingMatches(sig *attack.Signal, sent *pb.Signal, v record.Verdict) (matches []string) {
 	effect := s.deps.Traffic.Effects().Attacks[incident.Key{Source: sig.Source, ID: sig.AttackID}]
 	if effect == nil || !effect.Overblocks || effect.HarmedBy != v.Mitigation {
 		return nil

@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -39,12 +40,12 @@ func (l *lab) populate(customers, routers, mitigations int) {
 		if err != nil {
 			l.t.Fatal(err)
 		}
-		changes = append(changes, &policy.PutMitigation{Mitigation: &policy.Mitigation{
-			ID: policy.MitigationID(i + 1), Customer: inventory.CustomerID(fmt.Sprintf("customer%05d", i%customers)), Origin: policy.FromPolicy, Policy: "dns",
-			Action: attack.Action{Kind: attack.Discard}, Targets: []netip.Prefix{dst}, Cut: policy.Cut{Pieces: []netip.Prefix{dst}},
+		changes = append(changes, &policy.PutMitigation{Mitigation: &record.Mitigation{
+			ID: record.MitigationID(i + 1), Customer: inventory.CustomerID(fmt.Sprintf("customer%05d", i%customers)), Origin: record.FromPolicy, Policy: "dns",
+			Action: attack.Action{Kind: attack.Discard}, Targets: []netip.Prefix{dst}, Cut: record.Cut{Pieces: []netip.Prefix{dst}},
 			Rules:    []flowspec.Rule{{Match: match, Actions: []flowspec.Action{flowspec.Discard()}}},
-			Lifetime: time.Hour, Created: labStart, Expires: labStart.Add(time.Hour), By: "detector/a", Phase: policy.Active,
-			Causes: []policy.Cause{{Source: "detector/a", AttackID: fmt.Sprint(i), Since: labStart}},
+			Lifetime: time.Hour, Created: labStart, Expires: labStart.Add(time.Hour), By: "detector/a", Phase: record.Active,
+			Causes: []record.Cause{{Source: "detector/a", AttackID: fmt.Sprint(i), Since: labStart}},
 		}})
 	}
 	if err := l.fake.Put(changes...); err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -33,8 +34,8 @@ func TestTotalRateAndRuleCostCountRouteReflectorClients(t *testing.T) {
 	}
 	s, err := policy.NewState().Apply(policy.Entry{Index: 1}, []policy.Change{
 		put("edge1", "edge", 0), put("rr1", "west", 20), put("rr2", "west", 18), put("rr3", "east", 10),
-		&policy.PutMitigation{Mitigation: &policy.Mitigation{
-			ID: 1, Customer: "uni-a", Phase: policy.Active, Action: attack.Action{Kind: attack.RateLimit, Rate: 1e6}, Expires: time.Unix(1e9, 0),
+		&policy.PutMitigation{Mitigation: &record.Mitigation{
+			ID: 1, Customer: "uni-a", Phase: record.Active, Action: attack.Action{Kind: attack.RateLimit, Rate: 1e6}, Expires: time.Unix(1e9, 0),
 			Rules: []flowspec.Rule{{Match: m, Actions: []flowspec.Action{flowspec.RateLimit(1e6)}}},
 		}},
 	})

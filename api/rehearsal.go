@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/api/offline"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -38,7 +38,7 @@ func NewRehearsal(docs []*pb.Document) (*Rehearsal, []*pb.FieldViolation, string
 // Fill marks the transit circuits to the given upstreams as full, and all others as not full. An
 // escalation step that requests help from an upstream waits until its circuits are full.
 func (r *Rehearsal) Fill(upstreams []string) error {
-	var full []policy.LinkLoad
+	var full []record.LinkLoad
 	for _, name := range upstreams {
 		d, _ := r.cluster.State().Document(inventory.DocumentRef{Kind: inventory.KindUpstream, Name: name})
 		u, ok := d.(*inventory.Upstream)
@@ -48,7 +48,7 @@ func (r *Rehearsal) Fill(upstreams []string) error {
 		if u.Capacity == 0 {
 			return fmt.Errorf("upstream %q has no capacity, so its transit circuits never count as full: add capacity to its document", name)
 		}
-		full = append(full, policy.LinkLoad{Upstream: name, Rate: u.Capacity, Source: "the case"})
+		full = append(full, record.LinkLoad{Upstream: name, Rate: u.Capacity, Source: "the case"})
 	}
 	r.cluster.Full = full
 	r.cluster.Advance(r.Now())

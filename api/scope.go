@@ -12,10 +12,10 @@ import (
 	"github.com/tidegate/tidegate/api/internal/scope"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/config/spelling"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -171,7 +171,7 @@ func (s *Server) refuseSourceNearProtected(c auth.Caller, m flowspec.Match) deci
 	if len(s.ctrl.State().ProtectedOverlapping(around)) == 0 {
 		return decide.Decision{}
 	}
-	return decide.Decision{Verdict: policy.Verdict{Kind: policy.Refused, Reason: reason.Reason{Code: reason.SourceProtected, Text: "there is protected space near source " + src.Prefix.String()}}}
+	return decide.Decision{Verdict: record.Verdict{Kind: record.Refused, Reason: reason.Reason{Code: reason.SourceProtected, Text: "there is protected space near source " + src.Prefix.String()}}}
 }
 
 // scopedStream applies scopeRequest to the messages received on a stream, and scopeResponse to the

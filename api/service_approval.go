@@ -9,9 +9,9 @@ import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/display"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -23,7 +23,7 @@ type approvalService struct {
 // placeholderApprover is the principal used to preview an approval, whose outcome does not depend
 // on who approves. The value cannot be the name of a real user, and it reads naturally in the
 // previewed history.
-const placeholderApprover policy.Principal = "whoever approves it"
+const placeholderApprover record.Principal = "whoever approves it"
 
 // ListApprovals returns the requests that await approval, sorted by their expiry time. If decided
 // requests are included, they follow with the newest first.
@@ -44,7 +44,7 @@ func (s *approvalService) ListApprovals(_ context.Context, req *pb.ListApprovals
 	}
 	var decided []*pb.Approval
 	for o := range st.Orders() {
-		if o.Status != policy.OrderPending {
+		if o.Status != record.OrderPending {
 			decided = append(decided, pendingRequestApprovalProto(o))
 		}
 	}
@@ -54,13 +54,13 @@ func (s *approvalService) ListApprovals(_ context.Context, req *pb.ListApprovals
 }
 
 // mitigationApprovalProto returns the API form of the request of m that awaits approval.
-func mitigationApprovalProto(m *policy.Mitigation) *pb.Approval {
+func mitigationApprovalProto(m *record.Mitigation) *pb.Approval {
 	out := &pb.Approval{
-		Id: convert.FormatID(m.ID), Kind: string(m.Awaits.Kind), Status: string(policy.OrderPending), Customer: string(m.Customer), What: m.Asked(),
+		Id: convert.FormatID(m.ID), Kind: string(m.Awaits.Kind), Status: string(record.OrderPending), Customer: string(m.Customer), What: m.Asked(),
 		Why: display.RoundRates(m.Awaits.Why.Text),
 		By:  string(m.Awaits.By), At: convert.TimeProto(m.Awaits.At), Until: convert.TimeProto(m.Awaits.Until),
 	}
-	if m.Awaits.Kind == policy.AskStart {
+	if m.Awaits.Kind == record.AskStart {
 		// The web pages of every version parse this format; see desk/stored_text.go.
 		out.What = m.Action.String() + " for " + strings.Join(convert.PrefixText(m.Targets[:min(len(m.Targets), apierror.MaxListedNames)]), ", ") + ": " + out.GetWhat()
 		out.Reason = display.RoundRatesUnlessQuoted(string(m.By), m.Reason.Text)
@@ -68,7 +68,7 @@ func mitigationApprovalProto(m *policy.Mitigation) *pb.Approval {
 	return out
 }
 
-func pendingRequestApprovalProto(o *policy.PendingRequest) *pb.Approval {
+func pendingRequestApprovalProto(o *record.PendingRequest) *pb.Approval {
 	return &pb.Approval{
 		Id: convert.FormatApproval(o.ID), Kind: string(o.Kind), Status: string(o.Status), Customer: string(o.Customer), What: o.What(), Why: o.Why.Text,
 		By: string(o.By), Reason: o.Reason, At: convert.TimeProto(o.At), Until: convert.TimeProto(o.Until),
@@ -101,10 +101,10 @@ func (s *approvalService) GetApproval(ctx context.Context, req *pb.GetApprovalRe
 		}
 		if m, ok := st.Mitigation(id); ok {
 			out.Mitigation = mitigationProtoWithCost(st, m)
-			if m.Awaits.Kind != "" && m.Phase != policy.Over {
+			if m.Awaits.Kind != "" && m.Phase != record.Over {
 				out.Approval = mitigationApprovalProto(m)
 			}
-			if req.GetWithImpact() && (m.Awaits.Kind == policy.AskStart || m.Awaits.Kind == policy.AskStep) {
+			if req.GetWithImpact() && (m.Awaits.Kind == record.AskStart || m.Awaits.Kind == record.AskStep) {
 				out.Impact = s.estimateImpact(ctx, st, mitigationOfDecision(st, d))
 			}
 		}
@@ -115,7 +115,7 @@ func (s *approvalService) GetApproval(ctx context.Context, req *pb.GetApprovalRe
 // submitDecision submits an approval, a rejection or a break-glass override for the approval with
 // the given ID. The function request builds the command from the parsed ID. A refusal is returned
 // as an error.
-func (s *approvalService) submitDecision(ctx context.Context, w writeRequest, request func(m policy.MitigationID, o policy.ApprovalID) decide.Request, id string) (controller.Outcome, error) {
+func (s *approvalService) submitDecision(ctx context.Context, w writeRequest, request func(m record.MitigationID, o record.ApprovalID) decide.Request, id string) (controller.Outcome, error) {
 	v := &convert.Violations{}
 	cmd, err := newCommand(ctx, v, w)
 	if err != nil {
@@ -158,7 +158,7 @@ func changedMitigationIDs(out controller.Outcome) []string {
 // Approve approves and applies a request that another principal made.
 func (s *approvalService) Approve(ctx context.Context, req *pb.ApproveRequest) (*pb.ApproveResponse, error) {
 	return runOrForward(ctx, s.Server, pb.ApprovalService_Approve_FullMethodName, req, func(ctx context.Context) (*pb.ApproveResponse, error) {
-		out, err := s.submitDecision(ctx, req, func(m policy.MitigationID, o policy.ApprovalID) decide.Request {
+		out, err := s.submitDecision(ctx, req, func(m record.MitigationID, o record.ApprovalID) decide.Request {
 			return &decide.ApproveRequest{Mitigation: m, Order: o}
 		}, req.GetId())
 		if err != nil {
@@ -174,7 +174,7 @@ func (s *approvalService) Approve(ctx context.Context, req *pb.ApproveRequest) (
 // Reject rejects a request that awaits approval.
 func (s *approvalService) Reject(ctx context.Context, req *pb.RejectRequest) (*pb.RejectResponse, error) {
 	return runOrForward(ctx, s.Server, pb.ApprovalService_Reject_FullMethodName, req, func(ctx context.Context) (*pb.RejectResponse, error) {
-		out, err := s.submitDecision(ctx, req, func(m policy.MitigationID, o policy.ApprovalID) decide.Request {
+		out, err := s.submitDecision(ctx, req, func(m record.MitigationID, o record.ApprovalID) decide.Request {
 			return &decide.RejectRequest{Mitigation: m, Order: o}
 		}, req.GetId())
 		if err != nil {
@@ -187,7 +187,7 @@ func (s *approvalService) Reject(ctx context.Context, req *pb.RejectRequest) (*p
 // BreakGlass applies a pending request without approval.
 func (s *approvalService) BreakGlass(ctx context.Context, req *pb.BreakGlassRequest) (*pb.BreakGlassResponse, error) {
 	return runOrForward(ctx, s.Server, pb.ApprovalService_BreakGlass_FullMethodName, req, func(ctx context.Context) (*pb.BreakGlassResponse, error) {
-		out, err := s.submitDecision(ctx, req, func(m policy.MitigationID, o policy.ApprovalID) decide.Request {
+		out, err := s.submitDecision(ctx, req, func(m record.MitigationID, o record.ApprovalID) decide.Request {
 			return &decide.ApproveRequest{Mitigation: m, Order: o, BreakGlass: true}
 		}, req.GetId())
 		if err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/incident/history"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -147,7 +148,7 @@ const clockSlack = 2 * time.Second
 // narrowToMitigation restricts f to the mitigation with the given ID, if it exists. It also
 // excludes the time before the mitigation was created, because older records may use the same ID
 // after a backup was restored.
-func narrowToMitigation(f history.Filter, st *policy.State, id policy.MitigationID) history.Filter {
+func narrowToMitigation(f history.Filter, st *policy.State, id record.MitigationID) history.Filter {
 	if m, ok := st.Mitigation(id); ok {
 		f.Mitigation = convert.FormatID(id)
 		f.Customer = cmp.Or(f.Customer, string(m.Customer))
@@ -160,7 +161,7 @@ func narrowToMitigation(f history.Filter, st *policy.State, id policy.Mitigation
 
 // recordedMitigation returns the mitigation that an incident record refers to. It returns nil if
 // the mitigation is no longer stored, or if its ID was reused after a backup was restored.
-func recordedMitigation(st *policy.State, id, customer string, ended *timestamppb.Timestamp) *policy.Mitigation {
+func recordedMitigation(st *policy.State, id, customer string, ended *timestamppb.Timestamp) *record.Mitigation {
 	m, ok := st.Mitigation((&convert.Violations{}).ParseMitigationID("mitigation", id))
 	if !ok {
 		return nil

@@ -18,6 +18,7 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -132,7 +133,7 @@ func auditRecordProto(r *policy.AuditRecord) *pb.AuditRecord {
 // hashes is malformed.
 func AuditRecordFrom(in *pb.AuditRecord) (*policy.AuditRecord, error) {
 	out := &policy.AuditRecord{
-		Seq: in.GetSeq(), Index: policy.Index(in.GetIndex()), At: in.GetAt().AsTime(), By: policy.Principal(in.GetBy()),
+		Seq: in.GetSeq(), Index: record.Index(in.GetIndex()), At: in.GetAt().AsTime(), By: record.Principal(in.GetBy()),
 		RequestID: policy.RequestID(in.GetRequestId()), Reason: in.GetReason(), Objects: in.GetObjects(), More: int(in.GetMore()),
 		Differences: in.GetDifferences(),
 	}

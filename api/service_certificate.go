@@ -15,6 +15,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -78,7 +79,7 @@ func (s *certificateService) certificatesOnOtherNodes(ctx context.Context, by au
 // expiry, and keeps only the latest use of each certificate.
 func mergeCertificateUses(st *policy.State, list []*pb.Certificate) []*pb.Certificate {
 	list = slices.DeleteFunc(list, func(c *pb.Certificate) bool {
-		return st.CertificateRevoked(policy.Principal(c.GetIdentity()), c.GetSerial())
+		return st.CertificateRevoked(record.Principal(c.GetIdentity()), c.GetSerial())
 	})
 	slices.SortFunc(list, func(a, b *pb.Certificate) int {
 		return cmp.Or(cmp.Compare(a.GetIdentity(), b.GetIdentity()), a.GetExpires().AsTime().Compare(b.GetExpires().AsTime()),
@@ -115,7 +116,7 @@ func (s *certificateService) RevokeCertificates(ctx context.Context, req *pb.Rev
 func (s *certificateService) checkLockout(ctx context.Context, req *pb.RevokeCertificatesRequest) error {
 	named := func(identity, serial string) bool {
 		return identity == req.GetIdentity() && slices.ContainsFunc(req.GetSerials(), func(text string) bool {
-			parsed, _ := policy.ParseSerial(text)
+			parsed, _ := record.ParseSerial(text)
 			return parsed == serial
 		})
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -91,9 +92,9 @@ func (s *inventoryService) Plan(ctx context.Context, req *pb.PlanRequest) (*pb.P
 
 // planVerdict converts the verdict on a plan. Kinds other than refused, retry and pending become
 // unspecified, because they are meaningful only for attacks.
-func planVerdict(in policy.Verdict) *pb.Verdict {
+func planVerdict(in record.Verdict) *pb.Verdict {
 	out := convert.VerdictProto(in)
-	if in.Kind != policy.Refused && in.Kind != policy.Retry && in.Kind != policy.AwaitsApproval {
+	if in.Kind != record.Refused && in.Kind != record.Retry && in.Kind != record.AwaitsApproval {
 		out.Kind = pb.VerdictKind_VERDICT_KIND_UNSPECIFIED
 	}
 	return out
@@ -130,7 +131,7 @@ func (s *inventoryService) Apply(ctx context.Context, req *pb.ApplyRequest) (*pb
 			return nil, err
 		}
 		resp := &pb.ApplyResponse{Plan: plan, Write: writeInfo(out)}
-		if out.Decision.Verdict.Kind == policy.AwaitsApproval {
+		if out.Decision.Verdict.Kind == record.AwaitsApproval {
 			resp.Verdict = convert.VerdictProto(out.Decision.Verdict)
 			return resp, nil
 		}
@@ -151,7 +152,7 @@ func canProtectAddresses(d inventory.Document) bool {
 // rulesMadeStaleByPlan describes the rules that become stale when a plan narrows or ends mitigations
 // that were announced.
 func (s *Server) rulesMadeStaleByPlan(p *pb.Plan) delivery.StaleRules {
-	var ms []*policy.Mitigation
+	var ms []*record.Mitigation
 	st := s.ctrl.State()
 	for _, id := range slices.Concat(p.GetNarrowed(), p.GetEnded()) {
 		if m, ok := st.Mitigation((&convert.Violations{}).ParseMitigationID("mitigation", id)); ok && !m.NeverAnnounced() {

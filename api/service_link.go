@@ -21,6 +21,7 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/links"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -120,7 +121,7 @@ func isBlockUnused(b *pb.LinkBlock) bool {
 	return b.GetHeldBack() == 0 && n.GetSending()+n.GetAgreed()+n.GetUnknown() == 0
 }
 
-func countLinkByStage(n *pb.LinkCounts, l *policy.Link) {
+func countLinkByStage(n *pb.LinkCounts, l *record.Link) {
 	switch l.Stage {
 	case links.StageUnknown:
 		n.Unknown++
@@ -152,7 +153,7 @@ type blockSummary struct {
 	strays         []string // sending addresses outside any link
 }
 
-func (b *blockSummary) addLink(l *policy.Link) {
+func (b *blockSummary) addLink(l *record.Link) {
 	countLinkByStage(&b.links, l)
 	if l.Finding.Stage == links.StageSending {
 		b.bytesByCustomer[l.Customer.ID] += l.Finding.Last.Bytes
@@ -205,7 +206,7 @@ func (s *linkService) ListLinks(_ context.Context, req *pb.ListLinksRequest) (*p
 	if _, ok := st.Block(req.GetBlock()); req.GetBlock() != "" && !ok {
 		return nil, &apierror.NotFoundError{Message: "there is no protected block " + convert.Quote(req.GetBlock()), Code: reason.UnknownBlock}
 	}
-	var all []*policy.Link
+	var all []*record.Link
 	for l := range st.Links(of) {
 		inBlock := req.GetBlock() == "" || l.Block == req.GetBlock()
 		hasUse := len(req.GetUses()) == 0 || slices.Contains(req.GetUses(), linkUseProto(l.Stage))
@@ -213,13 +214,13 @@ func (s *linkService) ListLinks(_ context.Context, req *pb.ListLinksRequest) (*p
 			all = append(all, l)
 		}
 	}
-	sends := func(l *policy.Link) uint64 {
+	sends := func(l *record.Link) uint64 {
 		if l.Finding.Stage != links.StageSending {
 			return 0
 		}
 		return l.Finding.Last.Bytes
 	}
-	slices.SortFunc(all, func(a, b *policy.Link) int {
+	slices.SortFunc(all, func(a, b *record.Link) int {
 		return cmp.Or(cmp.Compare(sends(b), sends(a)), a.Prefix.Compare(b.Prefix))
 	})
 	out := &pb.ListLinksResponse{Total: uint32(len(all)), Read: s.readInfo(st)}

@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/linkusage"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/links"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -31,7 +32,7 @@ func linkUseProto(s links.Stage) pb.LinkUse {
 	return pb.LinkUse_LINK_USE_UNSPECIFIED
 }
 
-func linkRecordProto(st *policy.State, l *policy.Link) *pb.LinkRecord {
+func linkRecordProto(st *policy.State, l *record.Link) *pb.LinkRecord {
 	f := &l.Finding
 	out := &pb.LinkRecord{
 		Prefix: l.Prefix.String(), Customer: string(l.Customer.ID), CustomerName: l.Customer.Name, Pe: l.Document.PE, Interface: l.Document.Interface, Block: l.Block,
@@ -42,9 +43,9 @@ func linkRecordProto(st *policy.State, l *policy.Link) *pb.LinkRecord {
 	if l.Record != nil {
 		out.Services = l.Record.Services
 	}
-	for record := range st.LinkAttacks(l.Customer.ID) {
-		if a := record.Attack; a.Link == l.Prefix {
-			one := &pb.LinkAttack{Day: record.Day.String(), Began: timestamppb.New(a.Began), Vector: a.Vector}
+	for rec := range st.LinkAttacks(l.Customer.ID) {
+		if a := rec.Attack; a.Link == l.Prefix {
+			one := &pb.LinkAttack{Day: rec.Day.String(), Began: timestamppb.New(a.Began), Vector: a.Vector}
 			if a.BitsPerSecond > 0 {
 				one.PeakBitsPerSecond = new(float64(a.BitsPerSecond))
 			}
@@ -69,7 +70,7 @@ func linkRecordProto(st *policy.State, l *policy.Link) *pb.LinkRecord {
 // linkNote returns a remark on a link's usage record, or "" if there is none. The remark explains,
 // for example, why recent usage is unknown, or how much traffic an apparently unused link could
 // have sent undetected.
-func linkNote(st *policy.State, l *policy.Link) string {
+func linkNote(st *policy.State, l *record.Link) string {
 	switch {
 	case l.Record != nil && l.Record.Gone != 0:
 		return fmt.Sprintf("the link has not been in the inventory since %s", l.Record.Gone)
@@ -142,7 +143,7 @@ func recentLinkUsageDays(r *links.Record) []*pb.LinkDay {
 
 // linkEvents returns the timeline of a link in chronological order: changes in its observed usage,
 // operator actions, and emails to the customer.
-func linkEvents(st *policy.State, l *policy.Link) []*pb.LinkEvent {
+func linkEvents(st *policy.State, l *record.Link) []*pb.LinkEvent {
 	var out []*pb.LinkEvent
 	add := func(at time.Time, by, text, why string) {
 		if at.IsZero() {

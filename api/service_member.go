@@ -23,6 +23,7 @@ import (
 	"github.com/tidegate/tidegate/internal/detect/rollout"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -46,7 +47,7 @@ func (s *clusterService) Join(ctx context.Context, req *pb.JoinRequest) (*pb.Joi
 		if err := v.Err(); err != nil {
 			return nil, err
 		}
-		m := policy.Member{Name: req.GetName(), APIAddress: req.GetApiAddress()}
+		m := record.Member{Name: req.GetName(), APIAddress: req.GetApiAddress()}
 		if _, repeated := s.ctrl.State().Result(cmd.RequestID); !repeated {
 			if m.RaftAddress, err = s.validateJoiningNode(ctx, controller.Member{ID: m.Name, APIAddress: m.APIAddress}); err != nil {
 				return nil, err
@@ -166,7 +167,7 @@ func (s *clusterService) Remove(ctx context.Context, req *pb.RemoveRequest) (*pb
 			return nil, err
 		}
 		resp := &pb.RemoveResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}
-		if out.Decision.Verdict.Kind == policy.Ended {
+		if out.Decision.Verdict.Kind == record.Ended {
 			resp.SilentAtLatest = convert.TimeProto(latest)
 			resp.Text += fmt.Sprintf(". The node withdraws its routes as soon as it learns of the removal; if it is unreachable, "+
 				"routers may keep them until %s", latest.UTC().Format(time.RFC3339))

@@ -26,6 +26,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -83,7 +84,7 @@ func (s *mitigationService) Change(ctx context.Context, req *pb.ChangeRequest) (
 // mitigation would block legitimate traffic.
 func verdictWithCautions(st *policy.State, d decide.Decision) *pb.Verdict {
 	out := convert.VerdictProto(d.Verdict)
-	if m := mitigationOfDecision(st, d); m != nil && d.Verdict.Kind != policy.Refused {
+	if m := mitigationOfDecision(st, d); m != nil && d.Verdict.Kind != record.Refused {
 		out.Caution = st.CutsOff(m)
 	}
 	return out
@@ -113,7 +114,7 @@ func (s *mitigationService) submitMitigationCommand(ctx context.Context, v *conv
 
 // mitigationOfDecision returns the mitigation that the verdict of d names, or else the first
 // mitigation in d. It returns nil if there is neither.
-func mitigationOfDecision(st *policy.State, d decide.Decision) *policy.Mitigation {
+func mitigationOfDecision(st *policy.State, d decide.Decision) *record.Mitigation {
 	for _, m := range d.Mitigations {
 		if m.ID == d.Verdict.Mitigation {
 			return m
@@ -142,7 +143,7 @@ func (s *mitigationService) Preview(ctx context.Context, req *pb.PreviewRequest)
 	switch {
 	case req.GetChange() == nil:
 		start := convert.StartRequest(v, req.GetStart())
-		if d := s.refuseSourceNearProtected(by, start.Match); d.Verdict.Kind == policy.Refused && v.Err() == nil {
+		if d := s.refuseSourceNearProtected(by, start.Match); d.Verdict.Kind == record.Refused && v.Err() == nil {
 			return &pb.PreviewResponse{Verdict: convert.VerdictProto(d.Verdict), Read: s.readInfo(s.ctrl.State())}, nil
 		}
 		start.AtOnce = s.skipCanaryReason(ctx, req.GetStart().GetAtOnce(), start.CanaryMatch(), start.Action)
@@ -242,19 +243,19 @@ func (s *mitigationService) List(_ context.Context, req *pb.ListRequest) (*pb.Li
 // newestMitigations returns the mitigations that req selects, newest first, and their total number.
 // The argument most limits the length of the list. If the argument before is not 0, the list
 // contains only mitigations with a lower ID.
-func newestMitigations(st *policy.State, req *pb.ListRequest, before policy.MitigationID, most int) (list []*policy.Mitigation, all int, err error) {
+func newestMitigations(st *policy.State, req *pb.ListRequest, before record.MitigationID, most int) (list []*record.Mitigation, all int, err error) {
 	c := inventory.CustomerID(req.GetCustomer())
 	if c == "" {
 		list, all = st.Newest(before, most, req.GetIncludeOver())
 		return list, all, nil
 	}
-	list = slices.SortedFunc(selectMitigations(st, c, req.GetIncludeOver()), func(a, b *policy.Mitigation) int { return cmp.Compare(b.ID, a.ID) })
+	list = slices.SortedFunc(selectMitigations(st, c, req.GetIncludeOver()), func(a, b *record.Mitigation) int { return cmp.Compare(b.ID, a.ID) })
 	if _, ok := st.Customer(c); !ok && len(list) == 0 {
 		return nil, 0, apierror.CustomerNotFound(st, string(c))
 	}
 	all = len(list)
 	if before != 0 {
-		list = slices.DeleteFunc(list, func(m *policy.Mitigation) bool { return m.ID >= before })
+		list = slices.DeleteFunc(list, func(m *record.Mitigation) bool { return m.ID >= before })
 	}
 	return list[:min(most, len(list))], all, nil
 }
@@ -263,7 +264,7 @@ func newestMitigations(st *policy.State, req *pb.ListRequest, before policy.Miti
 // last mitigation on the previous page.
 func (s *mitigationService) listMitigationPage(req *pb.ListRequest) (*pb.ListResponse, error) {
 	v := &convert.Violations{}
-	var before policy.MitigationID
+	var before record.MitigationID
 	if req.GetPageToken() != "" {
 		before = v.ParseMitigationID("page_token", req.GetPageToken())
 	}
@@ -292,9 +293,9 @@ func (s *mitigationService) listMitigationPage(req *pb.ListRequest) (*pb.ListRes
 // selectMitigations yields the active and then the pending mitigations of a customer, or of all
 // customers if customer is empty. If includeEnded is true, it yields the stored mitigations of
 // every phase instead.
-func selectMitigations(st *policy.State, customer inventory.CustomerID, includeEnded bool) iter.Seq[*policy.Mitigation] {
+func selectMitigations(st *policy.State, customer inventory.CustomerID, includeEnded bool) iter.Seq[*record.Mitigation] {
 	if includeEnded {
-		return func(yield func(*policy.Mitigation) bool) {
+		return func(yield func(*record.Mitigation) bool) {
 			for m := range st.Mitigations() {
 				if (customer == "" || m.Customer == customer) && !yield(m) {
 					return
@@ -308,8 +309,8 @@ func selectMitigations(st *policy.State, customer inventory.CustomerID, includeE
 	return concatMitigations(st.Active(), st.Pending())
 }
 
-func concatMitigations(lists ...iter.Seq[*policy.Mitigation]) iter.Seq[*policy.Mitigation] {
-	return func(yield func(*policy.Mitigation) bool) {
+func concatMitigations(lists ...iter.Seq[*record.Mitigation]) iter.Seq[*record.Mitigation] {
+	return func(yield func(*record.Mitigation) bool) {
 		for _, list := range lists {
 			for m := range list {
 				if !yield(m) {
@@ -342,10 +343,10 @@ func (s *mitigationService) Extend(ctx context.Context, req *pb.ExtendRequest) (
 			// longer be stored.
 			if sooner := before.Expires.Sub(m.GetExpires().AsTime()); sooner >= time.Second {
 				resp.Caution = fmt.Sprintf("%s ends %s sooner than before", m.GetId(), reason.Span(sooner.Truncate(time.Second)))
-				resp.StillCarried = s.staleRuleNodesAfterEntry(ctx, s.staleRulesOf([]*policy.Mitigation{before}), out.Index)
+				resp.StillCarried = s.staleRuleNodesAfterEntry(ctx, s.staleRulesOf([]*record.Mitigation{before}), out.Index)
 			}
 		}
-		if out.Decision.Verdict.Kind == policy.AwaitsApproval {
+		if out.Decision.Verdict.Kind == record.AwaitsApproval {
 			resp.Verdict = convert.VerdictProto(out.Decision.Verdict)
 		}
 		return resp, nil
@@ -385,10 +386,10 @@ func (s *mitigationService) Withdraw(ctx context.Context, req *pb.WithdrawReques
 
 // describeWithdrawal adds to resp which other mitigations ended with m in the decision d, which
 // ones still act on its traffic, and which nodes may still announce the withdrawn rules.
-func (s *mitigationService) describeWithdrawal(ctx context.Context, resp *pb.WithdrawResponse, m *policy.Mitigation, d decide.Decision, index policy.Index) {
-	ended := []*policy.Mitigation{m}
+func (s *mitigationService) describeWithdrawal(ctx context.Context, resp *pb.WithdrawResponse, m *record.Mitigation, d decide.Decision, index record.Index) {
+	ended := []*record.Mitigation{m}
 	for _, other := range d.Mitigations {
-		if other.ID != m.ID && other.End == policy.EndWithdrawn {
+		if other.ID != m.ID && other.End == record.EndWithdrawn {
 			ended = append(ended, other)
 			resp.AlsoEnded = append(resp.AlsoEnded, convert.FormatID(other.ID))
 		}
@@ -398,8 +399,8 @@ func (s *mitigationService) describeWithdrawal(ctx context.Context, resp *pb.Wit
 			resp.StillActive = append(resp.StillActive, convert.FormatID(other.ID))
 		}
 	}
-	if announced := slices.DeleteFunc(ended, (*policy.Mitigation).NeverAnnounced); len(announced) > 0 {
-		last := slices.MaxFunc(announced, func(a, b *policy.Mitigation) int { return a.Expires.Compare(b.Expires) })
+	if announced := slices.DeleteFunc(ended, (*record.Mitigation).NeverAnnounced); len(announced) > 0 {
+		last := slices.MaxFunc(announced, func(a, b *record.Mitigation) int { return a.Expires.Compare(b.Expires) })
 		resp.GoneAtLatest = convert.TimeProto(s.ctrl.GoneAtLatest(last))
 		resp.StillCarried = s.staleRuleNodesAfterEntry(ctx, s.staleRulesOf(announced), index)
 	}
@@ -429,7 +430,7 @@ func (s *mitigationService) WithdrawAll(ctx context.Context, req *pb.WithdrawAll
 			}
 		}
 		var latest time.Time
-		var announced []*policy.Mitigation
+		var announced []*record.Mitigation
 		for _, m := range out.Decision.Mitigations {
 			resp.Ids = append(resp.Ids, convert.FormatID(m.ID))
 			if m.NeverAnnounced() {
@@ -441,10 +442,10 @@ func (s *mitigationService) WithdrawAll(ctx context.Context, req *pb.WithdrawAll
 			}
 		}
 		resp.GoneAtLatest = convert.TimeProto(latest)
-		if out.Decision.Verdict.Kind != policy.AwaitsApproval {
+		if out.Decision.Verdict.Kind != record.AwaitsApproval {
 			resp.StillCarried = s.staleRuleNodesAfterEntry(ctx, s.staleRulesOf(announced), out.Index)
 		}
-		if out.Decision.Verdict.Kind == policy.AwaitsApproval || caution != "" {
+		if out.Decision.Verdict.Kind == record.AwaitsApproval || caution != "" {
 			resp.Verdict = convert.VerdictProto(out.Decision.Verdict)
 			resp.Verdict.Caution = caution
 		}
@@ -455,7 +456,7 @@ func (s *mitigationService) WithdrawAll(ctx context.Context, req *pb.WithdrawAll
 // diversionEndCaution returns the caution for a withdrawal of all mitigations of the customer, or of
 // all customers if the ID is empty. It returns "" if that ends no diversion.
 func diversionEndCaution(st *policy.State, customer inventory.CustomerID) string {
-	var ids []policy.MitigationID
+	var ids []record.MitigationID
 	for m := range st.Active() {
 		if m.Action.Divert && (customer == "" || m.Customer == customer) {
 			ids = append(ids, m.ID)
@@ -464,7 +465,7 @@ func diversionEndCaution(st *policy.State, customer inventory.CustomerID) string
 	if len(ids) == 0 {
 		return ""
 	}
-	return "this ends the diversion of " + policy.MitigationList(ids) + ", which can lose traffic for minutes: " +
+	return "this ends the diversion of " + record.MitigationList(ids) + ", which can lose traffic for minutes: " +
 		"announce the diverted prefixes to the transit providers now"
 }
 
@@ -482,7 +483,7 @@ const (
 // observedExceptionBounds returns the rate and sender limits for an exception that marks the
 // traffic of m as legitimate. It derives them from detector reports and flow samples. If neither
 // provides a rate, the rate limit is the customer's capacity.
-func (s *Server) observedExceptionBounds(ctx context.Context, m *policy.Mitigation) policy.ExceptionBounds {
+func (s *Server) observedExceptionBounds(ctx context.Context, m *record.Mitigation) record.ExceptionBounds {
 	st := s.ctrl.State()
 	seen := s.measureMatchingTraffic(ctx, m.Targets, m.AttackMatches())
 	for _, a := range s.deps.Traffic.Attacks(st, s.deps.Now()) {
@@ -493,7 +494,7 @@ func (s *Server) observedExceptionBounds(ctx context.Context, m *policy.Mitigati
 			}
 		}
 	}
-	bounds := policy.ExceptionBounds{BitsPerSecond: rateMargin * seen.Rate.Bits, PacketsPerSecond: rateMargin * seen.Rate.Packets}
+	bounds := record.ExceptionBounds{BitsPerSecond: rateMargin * seen.Rate.Bits, PacketsPerSecond: rateMargin * seen.Rate.Packets}
 	if seen.Sources > 0 {
 		bounds.Sources = uint32(max(sourceMargin*seen.Sources, minSourceBound))
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/canary"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -55,7 +56,7 @@ func (s *Server) runRuleReporter(ctx context.Context) {
 			st := s.ctrl.State()
 			_, wanted := st.Route(k.Key)
 			wanted = wanted || len(st.ProviderClaims(k.Router, k.Key)) > 0
-			if !wanted || st.IsQuarantined(k.Router, k.Key) || !policy.BlamesRule(k.Why) {
+			if !wanted || st.IsQuarantined(k.Router, k.Key) || !record.BlamesRule(k.Why) {
 				// There is nothing to report. Either the speaker is about to learn that the rule
 				// was withdrawn or quarantined, or it is an older version that wrongly blames the
 				// rule for a BGP Cease notification.

@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -212,9 +213,9 @@ func CheckDocuments(in []*pb.Document) []*pb.FieldViolation {
 // mitigationProtoWithCost converts m like convert.MitigationProto. For an active or pending
 // FlowSpec mitigation, it adds the cost of the rules for each router profile, and the table usage
 // of each receiving router.
-func mitigationProtoWithCost(s *policy.State, m *policy.Mitigation) *pb.Mitigation {
+func mitigationProtoWithCost(s *policy.State, m *record.Mitigation) *pb.Mitigation {
 	out := convert.MitigationProto(s, m)
-	if m.Phase != policy.Active && m.Phase != policy.Pending || m.Action.RouteKind() != wanted.FlowSpec {
+	if m.Phase != record.Active && m.Phase != record.Pending || m.Action.RouteKind() != wanted.FlowSpec {
 		return out
 	}
 	byProfile := map[string]*pb.Price{}
@@ -242,7 +243,7 @@ func mitigationProtoWithCost(s *policy.State, m *policy.Mitigation) *pb.Mitigati
 
 // ruleCostProto returns the number of table entries that the rules of m use on a router with the
 // profile of r.
-func ruleCostProto(s *policy.State, m *policy.Mitigation, r *inventory.Router) *pb.Price {
+func ruleCostProto(s *policy.State, m *record.Mitigation, r *inventory.Router) *pb.Price {
 	out := &pb.Price{Profile: r.Profile}
 	p := s.Profile(r)
 	if p == nil {

@@ -20,6 +20,7 @@ import (
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -59,7 +60,7 @@ func (s *ruleService) parseRuleQuery(req *pb.ListRulesRequest) (ruleQuery, error
 		q.maxRouters = math.MaxInt
 	}
 	v := &convert.Violations{}
-	var only policy.MitigationID
+	var only record.MitigationID
 	if req.GetMitigation() != "" {
 		only = v.ParseMitigationID("mitigation", req.GetMitigation())
 	}
@@ -75,7 +76,7 @@ func (s *ruleService) parseRuleQuery(req *pb.ListRulesRequest) (ruleQuery, error
 	for r := range st.Routers() {
 		q.routerExists = q.routerExists || r.Name == q.router
 	}
-	var ms []*policy.Mitigation
+	var ms []*record.Mitigation
 	if only != 0 {
 		m, ok := st.Mitigation(only)
 		if !ok {
@@ -90,7 +91,7 @@ func (s *ruleService) parseRuleQuery(req *pb.ListRulesRequest) (ruleQuery, error
 		if only == 0 {
 			ms = slices.Collect(st.ActiveOf(c))
 		}
-		ms = slices.DeleteFunc(ms, func(m *policy.Mitigation) bool { return m.Customer != c })
+		ms = slices.DeleteFunc(ms, func(m *record.Mitigation) bool { return m.Customer != c })
 	}
 	q.filtered = only != 0 || req.GetCustomer() != ""
 	for _, m := range ms {

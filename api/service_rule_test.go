@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestRuleProtoShowsActionForRouter checks that a query for one router returns the action that this
@@ -21,9 +22,9 @@ func TestRuleProtoShowsActionForRouter(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	owner := func(id policy.MitigationID, group string, a flowspec.Action, kind attack.ActionKind) *policy.PutMitigation {
-		return &policy.PutMitigation{Mitigation: &policy.Mitigation{
-			ID: id, Customer: "uni-a", Origin: policy.FromOperator, Phase: policy.Active,
+	owner := func(id record.MitigationID, group string, a flowspec.Action, kind attack.ActionKind) *policy.PutMitigation {
+		return &policy.PutMitigation{Mitigation: &record.Mitigation{
+			ID: id, Customer: "uni-a", Origin: record.FromOperator, Phase: record.Active,
 			Action: attack.Action{Kind: kind}, Groups: []string{group}, Expires: time.Unix(1e9, 0), Rules: []flowspec.Rule{{Match: m, Actions: []flowspec.Action{a}}},
 		}}
 	}
@@ -58,8 +59,8 @@ func TestRuleProtoShowsUpstreamsForRouter(t *testing.T) {
 		changes = append(changes,
 			&policy.PutDocument{Document: &inventory.Router{Name: router, Group: router, Carries: wanted.Upstream, DiscardIPv4: netip.MustParseAddr("192.0.2.1")}},
 			&policy.PutDocument{Document: &inventory.Upstream{Name: name, Tag: "64500:900" + router[4:], Routers: []inventory.UpstreamRouter{{Router: router}}}},
-			&policy.PutMitigation{Mitigation: &policy.Mitigation{
-				ID: policy.MitigationID(i + 1), Customer: "uni-a", Origin: policy.FromOperator, Phase: policy.Active, Action: attack.AskUpstream(name), Edges: []string{router},
+			&policy.PutMitigation{Mitigation: &record.Mitigation{
+				ID: record.MitigationID(i + 1), Customer: "uni-a", Origin: record.FromOperator, Phase: record.Active, Action: attack.AskUpstream(name), Edges: []string{router},
 				Expires: time.Unix(1e9, 0), Rules: []flowspec.Rule{{Match: flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Destination(p)}}}},
 			}})
 	}

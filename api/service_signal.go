@@ -23,6 +23,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -129,7 +130,7 @@ func (s *signalService) evaluateOrForward(ctx context.Context, by auth.Caller, i
 		converted[i].ContradictedSignatures = s.matchesContradictedByRouters(&valid[i], in[indexes[i]], v)
 		converted[i].OverreachingSignatures = s.overblockingMatches(&valid[i], in[indexes[i]], v)
 		out[indexes[i]] = converted[i]
-		if v.Kind == policy.Refused {
+		if v.Kind == record.Refused {
 			s.countRefusal(by, string(v.Reason.Code))
 		}
 		s.deps.Traffic.Add(s.ctrl.State(), &valid[i], v, s.deps.Now(), facts[i])
@@ -141,7 +142,7 @@ func (s *signalService) evaluateOrForward(ctx context.Context, by auth.Caller, i
 	return nil
 }
 
-func (s *signalService) refineAndSubmitSignals(ctx context.Context, by policy.Principal, signals []attack.Signal, facts []incident.Facts) ([]policy.Verdict, error) {
+func (s *signalService) refineAndSubmitSignals(ctx context.Context, by record.Principal, signals []attack.Signal, facts []incident.Facts) ([]record.Verdict, error) {
 	if s.refiner == nil {
 		return s.submitWithCollateralEstimates(ctx, by, signals)
 	}
@@ -312,7 +313,7 @@ func (s *signalService) Preview(ctx context.Context, req *pb.SignalServicePrevie
 }
 
 // readInfoAt is like readInfo, but reports the given log index instead of the index of st.
-func (s *Server) readInfoAt(st *policy.State, index policy.Index) *pb.ReadInfo {
+func (s *Server) readInfoAt(st *policy.State, index record.Index) *pb.ReadInfo {
 	info := s.readInfo(st)
 	info.Index = uint64(index)
 	return info

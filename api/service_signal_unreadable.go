@@ -9,9 +9,9 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/internal/incident"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -67,7 +67,7 @@ func (s *signalService) recordUnreadableAttacks(ctx context.Context, by auth.Cal
 				continue
 			}
 			why := reason.NoSafeRule.Textf("no rule for the %s on %s: %s", sig.Vector.Words(), space.List(sig.Targets), sig.Explanation)
-			s.deps.Traffic.Add(st, &sig, policy.Verdict{Kind: policy.Observed, Reason: why}, s.deps.Now(), facts[i])
+			s.deps.Traffic.Add(st, &sig, record.Verdict{Kind: record.Observed, Reason: why}, s.deps.Now(), facts[i])
 		}
 		return &pb.ReportResponse{}, nil
 	})

@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -35,7 +36,7 @@ type speakerTracker struct {
 // speakerReport describes how far a node's BGP speaker has followed the raft log. The speaker has
 // withdrawn all routes that were ended by the log entries up to the field index.
 type speakerReport struct {
-	index       policy.Index
+	index       record.Index
 	announced   uint32        // number of routes still announced
 	receivedAt  time.Duration // time on the monotonic clock Deps.Elapsed
 	unconfirmed []*pb.UnconfirmedSession
@@ -70,7 +71,7 @@ func (s *memberService) WantedRoutes(ctx context.Context, req *pb.WantedRoutesRe
 	if !following || nodeState.Removed != "" {
 		return nil, apierror.WithReason(codes.FailedPrecondition, apierror.ReasonStopped, "this node is not in sync with the cluster: try another node").Err()
 	}
-	s.speakers.recordReport(c.Name, speakerReport{policy.Index(req.GetRevision()), req.GetAnnounced(), s.deps.Elapsed(), req.GetUnconfirmed()})
+	s.speakers.recordReport(c.Name, speakerReport{record.Index(req.GetRevision()), req.GetAnnounced(), s.deps.Elapsed(), req.GetUnconfirmed()})
 	st := s.ctrl.State()
 	out := &pb.WantedRoutesResponse{Revision: uint64(st.Index())}
 	if m, ok := st.Member(c.Name); ok && !m.Removed.IsZero() {
@@ -88,7 +89,7 @@ func (s *memberService) WantedRoutes(ctx context.Context, req *pb.WantedRoutesRe
 func wantedRoutes(st *policy.State, now time.Time) []*pb.WantedRoute {
 	var out []*pb.WantedRoute
 	set := st.Wanted(policy.WantedInput{
-		Deadline: func(m *policy.Mitigation) wanted.Instant { return wanted.Instant(m.Left(now)) },
+		Deadline: func(m *record.Mitigation) wanted.Instant { return wanted.Instant(m.Left(now)) },
 		// A route stays desired until a log entry ends it, regardless of this node's clock.
 		Now: math.MinInt64,
 	}).Set

@@ -18,6 +18,7 @@ import (
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/internal/traffic/impact"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -111,7 +112,7 @@ func (s *Server) deriveSuggestion(ctx context.Context, st *policy.State, req *pb
 		return nil, noFlowStore + ": set flows in its config file, or use a capture (--pcap)"
 	}
 	now := s.deps.Now()
-	victim.Reported = s.firstReportTime(st, &policy.Mitigation{Targets: victim.Targets})
+	victim.Reported = s.firstReportTime(st, &record.Mitigation{Targets: victim.Targets})
 	if since := req.GetSince().AsDuration(); since > 0 {
 		victim.Reported = now.Add(-since)
 	}

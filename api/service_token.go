@@ -12,9 +12,9 @@ import (
 	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -27,7 +27,7 @@ type tokenService struct {
 type credentialStore struct{ View }
 
 // Token implements auth.TokenBook.
-func (b credentialStore) Token(name string) (policy.Token, bool) { return b.State().Token(name) }
+func (b credentialStore) Token(name string) (record.Token, bool) { return b.State().Token(name) }
 
 // CreateToken registers a new token. The request contains only the token's SHA-256 hash.
 func (s *tokenService) CreateToken(ctx context.Context, req *pb.CreateTokenRequest) (*pb.CreateTokenResponse, error) {
@@ -38,7 +38,7 @@ func (s *tokenService) CreateToken(ctx context.Context, req *pb.CreateTokenReque
 		if err != nil {
 			return nil, err
 		}
-		r := &decide.CreateTokenRequest{Lifetime: v.ParseDuration("lifetime", req.GetLifetime(), true), Token: policy.Token{
+		r := &decide.CreateTokenRequest{Lifetime: v.ParseDuration("lifetime", req.GetLifetime(), true), Token: record.Token{
 			Name: req.GetName(), Role: req.GetRole(), Customer: inventory.CustomerID(req.GetCustomer()), Source: req.GetSource(), PerSecond: int(req.GetPerSecond()),
 			Person: req.GetPerson(),
 		}}
@@ -73,7 +73,7 @@ func (s *tokenService) tokenProtoByName(name string) *pb.Token {
 }
 
 // tokenProto converts a token. It omits the hash, which clients do not need.
-func (s *tokenService) tokenProto(t *policy.Token) *pb.Token {
+func (s *tokenService) tokenProto(t *record.Token) *pb.Token {
 	state := "good"
 	switch {
 	case !t.Revoked.IsZero():

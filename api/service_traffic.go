@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/internal/traffic/impact"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -85,7 +86,7 @@ func (s *trafficService) circuitIncidents(req *pb.ListAttacksRequest) []*pb.Inci
 
 // addCurrentAttacks adds the current attacks that req selects to out, up to the requested limit.
 // The totals in out count all selected attacks.
-func (s *trafficService) addCurrentAttacks(out *pb.ListAttacksResponse, st *policy.State, req *pb.ListAttacksRequest, mitigation policy.MitigationID) {
+func (s *trafficService) addCurrentAttacks(out *pb.ListAttacksResponse, st *policy.State, req *pb.ListAttacksRequest, mitigation record.MitigationID) {
 	var around []netip.Prefix
 	if m, ok := st.Mitigation(mitigation); ok && req.GetOverlapping() {
 		around = m.Targets
@@ -150,7 +151,7 @@ func parseTrafficSelector(v *convert.Violations, st *policy.State, req interface
 	GetCustomer() string
 	GetMitigation() string
 },
-) (customer inventory.CustomerID, mitigation policy.MitigationID, err error) {
+) (customer inventory.CustomerID, mitigation record.MitigationID, err error) {
 	if req.GetMitigation() != "" {
 		mitigation = v.ParseMitigationID("mitigation", req.GetMitigation())
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -74,7 +75,7 @@ func (s *upstreamService) ReportLoad(ctx context.Context, req *pb.ReportLoadRequ
 		if _, yes := st.Quarantined(by.Name, s.deps.Now()); yes && by.Role == auth.Detector {
 			return &pb.ReportLoadResponse{Text: by.Name + " is quarantined, so its report was ignored"}, nil
 		}
-		load := policy.LinkLoad{Upstream: u.Name, Rate: rate, At: s.deps.Now(), Over: over, Source: by.Principal().Who()}
+		load := record.LinkLoad{Upstream: u.Name, Rate: rate, At: s.deps.Now(), Over: over, Source: by.Principal().Who()}
 		s.ctrl.ReportLoad(load)
 		arrives := cmp.Or(format.RateIfKnown(8*float64(rate)), "nothing") + " arrives"
 		if u.Capacity == 0 {
@@ -125,7 +126,7 @@ func (s *upstreamService) ListUpstreams(ctx context.Context, req *pb.ListUpstrea
 
 // upstreamStatuses returns the status of all upstreams. If the loads are unavailable, noLoadsReason
 // gives the reason; otherwise it is empty.
-func (s *upstreamService) upstreamStatuses(ctx context.Context, loads []policy.LinkLoad, noLoadsReason string) *pb.ListUpstreamsResponse {
+func (s *upstreamService) upstreamStatuses(ctx context.Context, loads []record.LinkLoad, noLoadsReason string) *pb.ListUpstreamsResponse {
 	st, now := s.ctrl.State(), s.deps.Now()
 	out := &pb.ListUpstreamsResponse{Read: s.readInfo(st)}
 	all := slices.Collect(st.Upstreams())
@@ -211,7 +212,7 @@ func (s *Server) transitLoads(st *policy.State) []*pb.TransitLoad {
 		}
 		one := &pb.TransitLoad{Upstream: u.Name, CapacityBitsPerSecond: 8 * float64(u.Capacity)}
 		load, known := upstream.LoadOf(u, s.ctrl.Loads(), now)
-		if known && now.Sub(load.At) <= policy.LoadFreshness {
+		if known && now.Sub(load.At) <= record.LoadFreshness {
 			one.BitsPerSecond = 8 * float64(load.Rate)
 			one.Full = st.Fills(load)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -61,15 +62,15 @@ func providerPeerStatus(st *policy.State, r *inventory.Router, peers []*pb.Peer)
 
 // providerRulesUntil returns the time at which the rules of m at providers are due to be suspended
 // for a probe or to expire.
-func providerRulesUntil(m *policy.Mitigation) *timestamppb.Timestamp {
-	until := m.OffloadsEnd().Add(-policy.ProbeTime)
+func providerRulesUntil(m *record.Mitigation) *timestamppb.Timestamp {
+	until := m.OffloadsEnd().Add(-record.ProbeTime)
 	if m.Expires.Before(until) {
 		until = m.Expires
 	}
 	return convert.TimeProto(until)
 }
 
-func providerRuleProto(rule policy.ProviderRule) *pb.ProviderRule {
+func providerRuleProto(rule record.ProviderRule) *pb.ProviderRule {
 	m := rule.Mitigation
 	out := &pb.ProviderRule{Rule: rule.Rule.String(), Mitigation: convert.FormatID(m.ID), Until: providerRulesUntil(m), Omitted: rule.Omitted}
 	if rule.Merged == nil {
@@ -94,7 +95,7 @@ func providerRuleProto(rule policy.ProviderRule) *pb.ProviderRule {
 func customerPartsOfMergedRules(st *policy.State, customer string) []*pb.MergedCoverage {
 	var out []*pb.MergedCoverage
 	for holder, merged := range st.MergedRules() {
-		i := slices.IndexFunc(merged.Customers, func(c policy.Coverage) bool { return string(c.Customer) == customer })
+		i := slices.IndexFunc(merged.Customers, func(c record.Coverage) bool { return string(c.Customer) == customer })
 		u, known := st.Upstream(merged.Upstream)
 		if i < 0 || !known {
 			continue

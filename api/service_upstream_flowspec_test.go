@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -27,15 +28,15 @@ func TestCustomersSeeOnlyTheirPartOfMergedRule(t *testing.T) {
 	victim := &inventory.Customer{ID: "victim", Official: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/24")}}
 	bystander := &inventory.Customer{ID: "neighbour", Official: []netip.Prefix{netip.MustParsePrefix("10.0.1.0/24")}}
 	// The rule at the provider covers a /23, which consists of the /24 of each customer.
-	rule := policy.MergedRule{
+	rule := record.MergedRule{
 		Upstream: "transit-a", Match: match, Destinations: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/23")},
-		Customers: []policy.Coverage{{Customer: victim.ID, Prefixes: victim.Official, Attacked: true}, {Customer: bystander.ID, Prefixes: bystander.Official}},
+		Customers: []record.Coverage{{Customer: victim.ID, Prefixes: victim.Official, Attacked: true}, {Customer: bystander.ID, Prefixes: bystander.Official}},
 	}
-	holder := &policy.Mitigation{
-		ID: 1, Origin: policy.FromPolicy, Phase: policy.Active, Customer: victim.ID, Targets: victim.Official, Action: attack.Action{Kind: attack.Discard},
-		Created: labStart, Expires: labStart.Add(time.Hour), Merged: []policy.MergedRule{rule},
-		Offloads: []policy.Offload{{Upstream: "transit-a", Hold: policy.Hold{Until: labStart.Add(30 * time.Minute)}}},
-		History:  []policy.Event{{At: labStart, What: policy.EventOffloaded, Text: rule.String()}},
+	holder := &record.Mitigation{
+		ID: 1, Origin: record.FromPolicy, Phase: record.Active, Customer: victim.ID, Targets: victim.Official, Action: attack.Action{Kind: attack.Discard},
+		Created: labStart, Expires: labStart.Add(time.Hour), Merged: []record.MergedRule{rule},
+		Offloads: []record.Offload{{Upstream: "transit-a", Hold: record.Hold{Until: labStart.Add(30 * time.Minute)}}},
+		History:  []record.Event{{At: labStart, What: record.EventOffloaded, Text: rule.String()}},
 	}
 	err = l.fake.Put(&policy.PutDocument{Document: victim}, &policy.PutDocument{Document: bystander},
 		&policy.PutDocument{Document: &inventory.Router{Name: "peer", Group: "edge", Provider: true, Profile: "bird", MaxPrefix: 25}},

@@ -18,6 +18,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -111,8 +112,8 @@ func TestListUpstreamsShowsRoutesSessionsAndLoad(t *testing.T) {
 	// transit-b is not configured.
 	l.addUpstreams()
 	p := netip.MustParsePrefix("203.0.113.9/32")
-	if err := l.fake.Put(&policy.PutMitigation{Mitigation: &policy.Mitigation{
-		ID: 7, Origin: policy.FromOperator, Phase: policy.Active, Customer: "uni-a", Targets: []netip.Prefix{p}, Cut: policy.Cut{Pieces: []netip.Prefix{p}},
+	if err := l.fake.Put(&policy.PutMitigation{Mitigation: &record.Mitigation{
+		ID: 7, Origin: record.FromOperator, Phase: record.Active, Customer: "uni-a", Targets: []netip.Prefix{p}, Cut: record.Cut{Pieces: []netip.Prefix{p}},
 		Rules:  []flowspec.Rule{{Match: flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Destination(p)}}}},
 		Action: attack.AskUpstream("transit-a"), Lifetime: time.Hour, Expires: labStart.Add(time.Hour),
 	}}); err != nil {
@@ -157,17 +158,17 @@ func TestListUpstreamsShowsRoutesSessionsAndLoad(t *testing.T) {
 
 // addEscalatedMitigation adds a mitigation that has escalated from a discard rule to a blackhole at
 // transit-a.
-func (l *lab) addEscalatedMitigation(id policy.MitigationID) {
+func (l *lab) addEscalatedMitigation(id record.MitigationID) {
 	l.t.Helper()
 	host := []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{203, 0, 113, byte(id)}), 32)}
 	all := flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Destination(host[0])}}
 	discard, err := flowspec.ParseRule(fmt.Sprintf("dst %s proto udp => discard", host[0]))
 	if err == nil {
-		err = l.fake.Put(&policy.PutMitigation{Mitigation: &policy.Mitigation{
-			ID: id, Origin: policy.FromPolicy, Phase: policy.Active, Customer: "uni-a", Targets: host, Cut: policy.Cut{Pieces: host},
+		err = l.fake.Put(&policy.PutMitigation{Mitigation: &record.Mitigation{
+			ID: id, Origin: record.FromPolicy, Phase: record.Active, Customer: "uni-a", Targets: host, Cut: record.Cut{Pieces: host},
 			Action: attack.AskUpstream("transit-a"), Edges: []string{"edge1-transit"}, Rules: []flowspec.Rule{{Match: all}},
 			Created: labStart, Expires: labStart.Add(time.Hour), Lifetime: time.Hour,
-			Kept: []policy.KeptStep{{Action: attack.Action{Kind: attack.Discard}, Pieces: host, Rules: []flowspec.Rule{discard}}},
+			Kept: []record.KeptStep{{Action: attack.Action{Kind: attack.Discard}, Pieces: host, Rules: []flowspec.Rule{discard}}},
 		}})
 	}
 	if err != nil {
@@ -208,7 +209,7 @@ func TestMissingLoadDuringIncidentDoesNotAdviseSetup(t *testing.T) {
 	s := l.fake.Node("n1").State()
 	u, _ := s.Upstream("transit-a")
 	// The incident store has seen the circuit full, but the controller has no load report.
-	full := incident.CircuitReading{Upstream: u, Load: policy.LinkLoad{Upstream: u.Name, Rate: u.Capacity, At: labStart}}
+	full := incident.CircuitReading{Upstream: u, Load: record.LinkLoad{Upstream: u.Name, Rate: u.Capacity, At: labStart}}
 	l.nodes["n1"].attacks.ObserveCircuits(s, []incident.CircuitReading{full}, labStart)
 	r, err := pb.NewUpstreamServiceClient(l.dial("n1", auth.Viewer, "v")).ListUpstreams(t.Context(), &pb.ListUpstreamsRequest{})
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -67,21 +68,21 @@ func (s *mitigationService) Watch(req *pb.WatchRequest, stream grpc.ServerStream
 type watchCursor struct {
 	customer inventory.CustomerID
 	started  bool
-	index    policy.Index
+	index    record.Index
 	// sentAhead maps a mitigation to the log index of the version that was sent, if that version is
 	// newer than the field index. It prevents sending the same version twice.
-	sentAhead map[policy.MitigationID]policy.Index
+	sentAhead map[record.MitigationID]record.Index
 }
 
 // pollChanges returns the sorted IDs of the mitigations that have changed since the previous call,
 // and advances the cursor. The first call returns all active and pending mitigations. The cost is
 // linear in the number of those mitigations.
-func (w *watchCursor) pollChanges(st *policy.State) []policy.MitigationID {
+func (w *watchCursor) pollChanges(st *policy.State) []record.MitigationID {
 	if w.started && st.Index() == w.index {
 		return nil
 	}
-	var out []policy.MitigationID
-	add := func(m *policy.Mitigation) {
+	var out []record.MitigationID
+	add := func(m *record.Mitigation) {
 		if at, sent := w.sentAhead[m.ID]; !sent || m.Changed > at {
 			out = append(out, m.ID)
 		}
@@ -101,20 +102,20 @@ func (w *watchCursor) pollChanges(st *policy.State) []policy.MitigationID {
 	clear(w.sentAhead)
 	w.started = true
 	w.index = st.Index()
-	slices.SortFunc(out, cmp.Compare[policy.MitigationID])
+	slices.SortFunc(out, cmp.Compare[record.MitigationID])
 	return out
 }
 
 // markSent returns the current version of a mitigation and records that it is being sent. It
 // returns nil if the mitigation is no longer stored.
-func (w *watchCursor) markSent(st *policy.State, id policy.MitigationID) *policy.Mitigation {
+func (w *watchCursor) markSent(st *policy.State, id record.MitigationID) *record.Mitigation {
 	m, ok := st.Mitigation(id)
 	if !ok {
 		return nil
 	}
 	if m.Changed > w.index {
 		if w.sentAhead == nil {
-			w.sentAhead = make(map[policy.MitigationID]policy.Index)
+			w.sentAhead = make(map[record.MitigationID]record.Index)
 		}
 		w.sentAhead[id] = m.Changed
 	}

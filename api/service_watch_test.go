@@ -11,13 +11,14 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestWatchCursorMissesNoMitigation checks that a cursor that is polled rarely still returns every
 // changed mitigation, in its latest state.
 func TestWatchCursorMissesNoMitigation(t *testing.T) {
 	s := policy.NewState()
-	apply := func(ms ...*policy.Mitigation) {
+	apply := func(ms ...*record.Mitigation) {
 		t.Helper()
 		var changes []policy.Change
 		for _, m := range ms {
@@ -29,15 +30,15 @@ func TestWatchCursorMissesNoMitigation(t *testing.T) {
 		}
 		s = next
 	}
-	active := func(id policy.MitigationID, customer inventory.CustomerID) *policy.Mitigation {
-		return &policy.Mitigation{
-			ID: id, Customer: customer, Origin: policy.FromOperator, Phase: policy.Active, Action: attack.Action{Kind: attack.Discard},
+	active := func(id record.MitigationID, customer inventory.CustomerID) *record.Mitigation {
+		return &record.Mitigation{
+			ID: id, Customer: customer, Origin: record.FromOperator, Phase: record.Active, Action: attack.Action{Kind: attack.Discard},
 			Created: time.Unix(0, 0).UTC(), Expires: time.Unix(9999, 0).UTC(), Lifetime: time.Hour,
 		}
 	}
-	over := func(id policy.MitigationID, customer inventory.CustomerID) *policy.Mitigation {
+	over := func(id record.MitigationID, customer inventory.CustomerID) *record.Mitigation {
 		m := active(id, customer)
-		m.Phase, m.End, m.EndedAt = policy.Over, policy.EndWithdrawn, time.Unix(5, 0).UTC()
+		m.Phase, m.End, m.EndedAt = record.Over, record.EndWithdrawn, time.Unix(5, 0).UTC()
 		return m
 	}
 	all := watchCursor{}

@@ -9,6 +9,7 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -21,10 +22,10 @@ func TestWithdrawNamesOtherMitigationsOfAttack(t *testing.T) {
 	// and M3 covers the surrounding /28.
 	for i, target := range []string{"203.0.113.7/32", "203.0.113.7/32", "203.0.113.0/28"} {
 		targets := []netip.Prefix{netip.MustParsePrefix(target)}
-		m := &policy.Mitigation{
-			ID: policy.MitigationID(i + 1), Origin: policy.FromPolicy, Phase: policy.Active, Customer: "uni-a", Vector: attack.VectorUDPFlood,
-			Targets: targets, Cut: policy.Cut{Pieces: targets}, Action: attack.Action{Kind: attack.Discard},
-			Causes:  []policy.Cause{{Source: "flows", AttackID: "flows-a"}},
+		m := &record.Mitigation{
+			ID: record.MitigationID(i + 1), Origin: record.FromPolicy, Phase: record.Active, Customer: "uni-a", Vector: attack.VectorUDPFlood,
+			Targets: targets, Cut: record.Cut{Pieces: targets}, Action: attack.Action{Kind: attack.Discard},
+			Causes:  []record.Cause{{Source: "flows", AttackID: "flows-a"}},
 			Created: labStart, Expires: labStart.Add(time.Hour), Lifetime: time.Hour,
 		}
 		if err := l.fake.Put(&policy.PutMitigation{Mitigation: m}); err != nil {

@@ -14,10 +14,10 @@ import (
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/testing/apitest"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -33,7 +33,7 @@ func TestServerExplainsWhyNoRouterEnforcesMitigation(t *testing.T) {
 	write := func(r decide.Request) {
 		t.Helper()
 		out, err := n1.Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: r})
-		if err != nil || out.Decision.Verdict.Kind == policy.Refused {
+		if err != nil || out.Decision.Verdict.Kind == record.Refused {
 			t.Fatalf("Write() error = %v, decision = %+v; want it accepted", err, out.Decision)
 		}
 	}
@@ -120,11 +120,11 @@ func TestServerExplainsWhyNoRouterEnforcesMitigation(t *testing.T) {
 			}
 		}
 		for i, want := range row.has {
-			if got := s.Deliveries(t.Context(), c.State(), []*policy.Mitigation{m})[1][i]; got.Presence != want {
+			if got := s.Deliveries(t.Context(), c.State(), []*record.Mitigation{m})[1][i]; got.Presence != want {
 				t.Errorf("%s: Deliveries() = %+v, want presence %d", row.name, got, want)
 			}
 		}
-		if diff := cmp.Diff(row.want, s.Unreached(t.Context(), c.State(), []*policy.Mitigation{m})[1]); diff != "" {
+		if diff := cmp.Diff(row.want, s.Unreached(t.Context(), c.State(), []*record.Mitigation{m})[1]); diff != "" {
 			t.Errorf("%s: Unreached() (-want +got):\n%s", row.name, diff)
 		}
 	}
@@ -140,7 +140,7 @@ func TestServerExplainsWhyNoRouterEnforcesMitigation(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, both := range [][]*policy.Mitigation{{m, second}, {second, m}} {
+	for _, both := range [][]*record.Mitigation{{m, second}, {second, m}} {
 		if got := s.Unreached(t.Context(), c.State(), both); len(got) != 1 || got[1].Why != "the rules of M1 are quarantined at edge1, edge2" {
 			t.Errorf("Unreached() after the quarantine = %+v, want only M1, quarantined at edge1 and edge2", got)
 		}
@@ -155,15 +155,15 @@ func TestServerExplainsWhyNoRouterEnforcesMitigation(t *testing.T) {
 		}
 		target := netip.PrefixFrom(netip.AddrFrom4([4]byte{203, 0, 113, byte(12 + i)}), 32)
 		write(&decide.StartRequest{Targets: []netip.Prefix{target}, Match: match, Action: m.Action, Lifetime: time.Hour})
-		doubtful, _ := c.State().Mitigation(policy.MitigationID(3 + i))
+		doubtful, _ := c.State().Mitigation(record.MitigationID(3 + i))
 		for state, want := range map[pb.EvidenceState]int{pb.EvidenceState_EVIDENCE_STATE_REFUSED: 1, pb.EvidenceState_EVIDENCE_STATE_INSTALLED: 0} {
 			said := &pb.RuleEvidence{Key: delivery.RuleKeyHex(doubtful.Keys()[0]), State: state}
 			if err := s.routerCounters.Put("edge1", &pb.ReportEvidenceRequest{Rules: []*pb.RuleEvidence{said}}, s.deps.Elapsed()); err != nil {
 				t.Fatal(err)
 			}
-			s.recordRefusedMatches(t.Context(), c.State(), []*policy.Mitigation{doubtful})
+			s.recordRefusedMatches(t.Context(), c.State(), []*record.Mitigation{doubtful})
 			sent := &pb.Signal{Signatures: []*pb.Signature{{Match: match.String()}}}
-			again := s.matchesContradictedByRouters(&attack.Signal{Signatures: []attack.Signature{{Match: match}}}, sent, policy.Verdict{Mitigation: doubtful.ID})
+			again := s.matchesContradictedByRouters(&attack.Signal{Signatures: []attack.Signature{{Match: match}}}, sent, record.Verdict{Mitigation: doubtful.ID})
 			if len(again) != want {
 				t.Errorf("matchesContradictedByRouters(%s) with evidence %s = %q, want %d matches", text, state, again, want)
 			}

@@ -11,13 +11,13 @@ import (
 	"github.com/tidegate/tidegate/api/internal/delivery"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // staleRulesOf returns which routers received the rules of ms, and by when those rules are
 // withdrawn at the latest.
-func (s *Server) staleRulesOf(ms []*policy.Mitigation) delivery.StaleRules {
+func (s *Server) staleRulesOf(ms []*record.Mitigation) delivery.StaleRules {
 	out := delivery.StaleRules{Routers: delivery.RoutersReceiving(s.ctrl.State(), ms)}
 	for _, m := range ms {
 		out.Until = maxTime(out.Until, s.ctrl.GoneAtLatest(m))
@@ -58,15 +58,15 @@ func (s *Server) staleRuleNodesAfterWrite(ctx context.Context, out *controller.O
 	if out.Decision.Plan != nil {
 		return s.staleRuleNodesAfterEntry(ctx, s.staleRulesOfAllMitigations(), out.Index)
 	}
-	ended := slices.DeleteFunc(slices.Clone(out.Decision.Mitigations), func(m *policy.Mitigation) bool { return m.Announced() || m.NeverAnnounced() })
+	ended := slices.DeleteFunc(slices.Clone(out.Decision.Mitigations), func(m *record.Mitigation) bool { return m.Announced() || m.NeverAnnounced() })
 	return s.staleRuleNodesAfterEntry(ctx, s.staleRulesOf(ended), out.Index)
 }
 
 // staleRuleNodesAfterEntry waits up to StatusTimeout for every node's speaker to apply a log entry and
 // for the routers to acknowledge the resulting updates. It returns the nodes and routers that have
 // not done so, and may therefore still hold the stale rules.
-func (s *Server) staleRuleNodesAfterEntry(ctx context.Context, rules delivery.StaleRules, entry policy.Index) []*pb.Carrier {
-	unconfirmed := func(u *pb.UnconfirmedSession) bool { return policy.Index(u.GetRevision()) < entry }
+func (s *Server) staleRuleNodesAfterEntry(ctx context.Context, rules delivery.StaleRules, entry record.Index) []*pb.Carrier {
+	unconfirmed := func(u *pb.UnconfirmedSession) bool { return record.Index(u.GetRevision()) < entry }
 	return s.collectStaleRuleNodes(ctx, rules, func(ctx context.Context, m controller.Member) []*pb.Carrier {
 		return s.waitForSpeakerEntry(ctx, m, entry, rules, unconfirmed)
 	})
@@ -109,9 +109,9 @@ func (s *Server) collectStaleRuleNodes(ctx context.Context, rules delivery.Stale
 // ctx ends. It also waits for selected sessions whose acknowledgement is still in transit. If the
 // speaker lacks the entry, the result reports the whole node as a carrier of stale rules. Otherwise
 // it reports the selected sessions that are unconfirmed.
-func (s *Server) waitForSpeakerEntry(ctx context.Context, m controller.Member, entry policy.Index, rules delivery.StaleRules, selects delivery.SessionFilter) []*pb.Carrier {
+func (s *Server) waitForSpeakerEntry(ctx context.Context, m controller.Member, entry record.Index, rules delivery.StaleRules, selects delivery.SessionFilter) []*pb.Carrier {
 	inTransit := func(u *pb.UnconfirmedSession) bool {
-		pending := !u.GetOverdue() && policy.Index(u.GetRevision()) < entry
+		pending := !u.GetOverdue() && record.Index(u.GetRevision()) < entry
 		return pending && selects(u) && slices.Contains(rules.Routers, u.GetRouter())
 	}
 	last, self := delivery.NodeStatus{Member: m}, m.ID == s.ctrl.Status().NodeID
@@ -122,7 +122,7 @@ func (s *Server) waitForSpeakerEntry(ctx context.Context, m controller.Member, e
 			// An earlier response is more informative than a timeout, so keep it.
 			last = a
 		}
-		sessions, has := last.Speaker.GetUnconfirmed(), policy.Index(last.Speaker.GetRevision()) >= entry
+		sessions, has := last.Speaker.GetUnconfirmed(), record.Index(last.Speaker.GetRevision()) >= entry
 		if w, ok := s.speakers.lastReport(m.ID); !has && ok && w.index >= entry {
 			// The member's controller may be down while its speaker still reports to this node.
 			sessions, has = w.unconfirmed, true

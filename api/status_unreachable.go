@@ -8,7 +8,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/tidegate/tidegate/controller"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -78,7 +78,7 @@ func (s *Server) compareCheckpoints(ctx context.Context, c pb.MemberServiceClien
 	var theirs []controller.Checkpoint
 	for _, p := range resp.GetCheckpoints() {
 		if len(p.GetDigest()) == 32 {
-			theirs = append(theirs, controller.Checkpoint{Index: policy.Index(p.GetIndex()), Digest: [32]byte(p.GetDigest())})
+			theirs = append(theirs, controller.Checkpoint{Index: record.Index(p.GetIndex()), Digest: [32]byte(p.GetDigest())})
 		}
 	}
 	s.ctrl.HeardCheckpoints(node, theirs)

@@ -15,6 +15,7 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/incident/replication"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -48,7 +49,7 @@ type shareTarget struct {
 // memberCounts holds the counters of the routers that report to one member.
 type memberCounts struct {
 	at           time.Duration // time on the monotonic clock Deps.Elapsed
-	byMitigation map[policy.MitigationID]incident.Count
+	byMitigation map[record.MitigationID]incident.Count
 }
 
 // runTrafficSharer runs until ctx ends. While this node is the leader, it aggregates the traffic at
@@ -177,9 +178,9 @@ func (sh *trafficSharer) sendToMember(ctx context.Context, m controller.Member, 
 	if err != nil {
 		return err
 	}
-	counts := memberCounts{sh.deps.Elapsed(), make(map[policy.MitigationID]incident.Count)}
+	counts := memberCounts{sh.deps.Elapsed(), make(map[record.MitigationID]incident.Count)}
 	for _, c := range resp.GetCounts() {
-		counts.byMitigation[policy.MitigationID(c.GetMitigation())] = incident.Count{Met: c.GetMet(), Passed: c.GetPassed(), Routers: int(c.GetRouters())}
+		counts.byMitigation[record.MitigationID(c.GetMitigation())] = incident.Count{Met: c.GetMet(), Passed: c.GetPassed(), Routers: int(c.GetRouters())}
 	}
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
@@ -190,7 +191,7 @@ func (sh *trafficSharer) sendToMember(ctx context.Context, m controller.Member, 
 // sumRouterCounts returns the router counters per mitigation, summed over the routers that report
 // to any node. It ignores a member's counters once they are older than two aggregation intervals
 // (incident.Step).
-func (sh *trafficSharer) sumRouterCounts(st *policy.State) map[policy.MitigationID]incident.Count {
+func (sh *trafficSharer) sumRouterCounts(st *policy.State) map[record.MitigationID]incident.Count {
 	now := sh.deps.Elapsed()
 	out := sh.routerCounters.Rates(st, now)
 	sh.mu.Lock()

@@ -15,8 +15,8 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/testing/apitest"
 	"github.com/tidegate/tidegate/internal/testing/faketime"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // failingConn is a fake connection that fails every stream with a fixed status code, and counts the
@@ -78,7 +78,7 @@ func TestShareTrafficSendsChangeMadeDuringPause(t *testing.T) {
 		for id, delay := range map[string]time.Duration{"first": minShareInterval, "second": minShareInterval * 3 / 2} {
 			signal := &attack.Signal{Source: "fnm", AttackID: id, Kind: attack.SignalStart, Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.1/32")}}
 			time.AfterFunc(delay, func() {
-				s.deps.Traffic.Add(s.ctrl.State(), signal, policy.Verdict{Kind: policy.Observed}, time.Now(), incident.Facts{})
+				s.deps.Traffic.Add(s.ctrl.State(), signal, record.Verdict{Kind: record.Observed}, time.Now(), incident.Facts{})
 			})
 		}
 		// The fake clock starts with a step, so no periodic update is due within half a step.

@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 const pairInventory = `
@@ -23,12 +24,12 @@ const pairInventory = `
 {kind: Router, name: edge1, address: 192.0.2.11, asn: 64500, group: edge, families: [ipv4, ipv6], validation: ibgp-9117, profile: frr, max_prefix: 3000}
 `
 
-func decideAndApply(t *testing.T, s *policy.State, r decide.Request) (*policy.State, policy.Verdict) {
+func decideAndApply(t *testing.T, s *policy.State, r decide.Request) (*policy.State, record.Verdict) {
 	t.Helper()
 	e := policy.Entry{Index: s.Index() + 1, At: time.Unix(1e9, 0), By: "operator/test", Reason: "test"}
 	d := decide.Decide(s, r, e)
 	next, err := s.Apply(e, d.Changes)
-	if err != nil || d.Verdict.Kind == policy.Refused {
+	if err != nil || d.Verdict.Kind == record.Refused {
 		t.Fatalf("request %+v: error %v, reason %q; want it accepted", r, err, d.Verdict.Reason.Text)
 	}
 	return next, d.Verdict
@@ -124,7 +125,7 @@ func checkVectorPairs(t *testing.T, base *policy.State, host netip.Prefix, ports
 		default:
 		}
 		next, verdict := decideAndApply(t, s, &decide.SignalRequest{Signal: sig})
-		if verdict.Kind != policy.Mitigated && verdict.Kind != policy.Merged {
+		if verdict.Kind != record.Mitigated && verdict.Kind != record.Merged {
 			t.Fatalf("signal for %s: got %q, want it mitigated or merged", v, verdict.Reason.Text)
 		}
 		return next

@@ -7,13 +7,14 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/schedule"
 )
 
 // Preview evaluates a command against this node's State without changing anything, and returns the
 // decision and the index of that State. It fails on a new cluster that has no entries, because the
 // cluster level (the version of the log format) is not known yet.
-func (c *Controller) Preview(_ context.Context, cmd Command) (decide.Decision, policy.Index, error) {
+func (c *Controller) Preview(_ context.Context, cmd Command) (decide.Decision, record.Index, error) {
 	s := c.State()
 	if s.Level() < policy.LevelMin { // No leader has set or raised the level yet.
 		return decide.Decision{}, 0, c.notLeaderError()
@@ -22,7 +23,7 @@ func (c *Controller) Preview(_ context.Context, cmd Command) (decide.Decision, p
 	e := c.loads.withOutboundFlowCheck(cmd.entry(s.Index()+1, now))
 	if a, ok := cmd.Request.(*decide.ApproveRequest); ok && a.Mitigation != 0 {
 		cp := *a
-		cp.Report = (&policy.AttackReport{ID: a.Mitigation})
+		cp.Report = (&record.AttackReport{ID: a.Mitigation})
 		if c.runtime.Load() != nil {
 			cp.Report.At = c.runtime.Load().decider.reportTimes.LastReportTime(a.Mitigation)
 		}
@@ -87,7 +88,7 @@ func (c *Controller) prevalidateCommand(cmd Command, s *policy.State) (Command, 
 		n, cmd.Request = len(r.Documents), r.Validated(s)
 	case *decide.ApproveRequest:
 		o, ok := s.Order(r.Order)
-		if !ok || o.Kind != policy.OrderApply {
+		if !ok || o.Kind != record.OrderApply {
 			return cmd, nil
 		}
 		n, cmd.Request = len(o.Documents), r.Validated(s)

@@ -9,6 +9,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/schedule"
 )
 
@@ -67,14 +68,14 @@ func TestDeciderDoesNotRevalidateLargeApply(t *testing.T) {
 		on   *policy.State // state against which the command is prevalidated
 		now  *policy.State // state against which the command is decided
 		full bool          // whether the batch already has an item
-		kind policy.VerdictKind
+		kind record.VerdictKind
 		err  error
 	}{
 		// The verdict Mitigated means that a request succeeded. Behind another item, a large apply
 		// must wait for the next batch, so addWrite returns false.
-		{"an apply", apply, plain, plain, false, policy.Mitigated, nil},
-		{"an apply that awaits approval", loosens, s, s, false, policy.AwaitsApproval, nil},
-		{"its approval", approve, ordered, ordered, false, policy.Mitigated, nil},
+		{"an apply", apply, plain, plain, false, record.Mitigated, nil},
+		{"an apply that awaits approval", loosens, s, s, false, record.AwaitsApproval, nil},
+		{"its approval", approve, ordered, ordered, false, record.Mitigated, nil},
 		{"an apply behind another item", apply, plain, plain, true, 0, nil},
 		{"other documents change before the apply", apply, plain, s, false, 0, errDocumentsChanged},
 		{"other documents change before most are removed", deletes, full, put(full, asks(inventory.ModeObserve)), false, 0, errDocumentsChanged},
@@ -119,7 +120,7 @@ func TestConcurrentLargeAppliesBothSucceed(t *testing.T) {
 		go func() { done <- l.write(first) }()
 		want := l.write(second)
 		for _, out := range []Outcome{want, <-done} {
-			if out.Decision.Verdict.Kind != policy.Mitigated || out.Repeated {
+			if out.Decision.Verdict.Kind != record.Mitigated || out.Repeated {
 				t.Errorf("apply: verdict = %+v, Repeated = %t; want Mitigated, not repeated", out.Decision.Verdict, out.Repeated)
 			}
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/schedule"
 )
 
@@ -34,7 +35,7 @@ func TestLargeApplyReplicatesUnderManyMitigations(t *testing.T) {
 	began = time.Now()
 	b := newBatch(f.log, f.packer, s, s.At(), schedule.NewCache())
 	w := &queuedWrite{cmd: cmd, done: make(chan struct{})}
-	if !b.addWrite(w) || w.out.Decision.Verdict.Kind != policy.Mitigated {
+	if !b.addWrite(w) || w.out.Decision.Verdict.Kind != record.Mitigated {
 		t.Fatalf("apply: verdict = %+v, want it added to the batch as Mitigated", w.out.Decision.Verdict)
 	}
 	t.Logf("decided in %s: %d octets, %d before compression", time.Since(began), len(b.data), b.size)

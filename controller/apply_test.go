@@ -18,6 +18,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // incompressibleDocuments returns n documents that each take at least 150 bytes after compression.
@@ -69,7 +70,7 @@ func TestLargeApplyReplicatesUpToSizeLimit(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, d := range []decide.Decision{planned, applied.Decision} {
-			if d.Verdict.Kind != policy.Refused || d.Verdict.Reason.Code != reason.TooLarge || !strings.Contains(d.Verdict.Reason.Text, "the limit for one entry is 8 MiB") {
+			if d.Verdict.Kind != record.Refused || d.Verdict.Reason.Code != reason.TooLarge || !strings.Contains(d.Verdict.Reason.Text, "the limit for one entry is 8 MiB") {
 				t.Errorf("oversized apply: verdict = %+v, want a TooLarge refusal that mentions the 8 MiB limit", d.Verdict)
 			}
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/schedule"
 )
 
@@ -34,7 +35,7 @@ func TestPendingApprovalsSurviveLeaderChange(t *testing.T) {
 		l.write(applyWithApproval("a"))
 		begin := time.Now()
 		for i, attack := range []string{"one", "two", "three"} {
-			if v := l.report(signal("fnm", attack, 1, "203.0.113."+itoa(9+i)+"/32")); v[0].Kind != policy.AwaitsApproval {
+			if v := l.report(signal("fnm", attack, 1, "203.0.113."+itoa(9+i)+"/32")); v[0].Kind != record.AwaitsApproval {
 				t.Fatalf("verdicts for attack %q = %+v, want AwaitsApproval", attack, v)
 			}
 		}
@@ -49,7 +50,7 @@ func TestPendingApprovalsSurviveLeaderChange(t *testing.T) {
 		// M1 is approved by a second person and M2 by break-glass. M3 stays pending.
 		now.write(Command{By: "approver/bob", Reason: "seen", RequestID: "b", Request: &decide.ApproveRequest{Mitigation: 1}})
 		now.write(Command{By: operator, Reason: "nobody there", RequestID: "c", Request: &decide.ApproveRequest{Mitigation: 2, BreakGlass: true}})
-		if v := now.report(signal("fnm", "one", 1, "203.0.113.9/32")); v[0].Kind != policy.Merged {
+		if v := now.report(signal("fnm", "one", 1, "203.0.113.9/32")); v[0].Kind != record.Merged {
 			t.Errorf("signal after the approval: verdicts = %+v, want Merged", v)
 		}
 		// Each of the two mitigations has two rules.
@@ -67,8 +68,8 @@ func TestPendingApprovalsSurviveLeaderChange(t *testing.T) {
 		if d := time.Since(begin); d < 15*time.Minute || d > 15*time.Minute+5*time.Second {
 			t.Errorf("the unapproved mitigation ended after %s, want 15m to 15m5s", d)
 		}
-		if m, _ := now.c.State().Mitigation(3); m.End != policy.EndNotApproved {
-			t.Errorf("M3: End = %q, want %q", m.End, policy.EndNotApproved)
+		if m, _ := now.c.State().Mitigation(3); m.End != record.EndNotApproved {
+			t.Errorf("M3: End = %q, want %q", m.End, record.EndNotApproved)
 		}
 	})
 }
@@ -83,13 +84,13 @@ func TestApprovalIncludesLinkLoadsAndAttackReport(t *testing.T) {
 	var heard schedule.SharedReportTimes
 	term.ReportTimes = heard.Reset()
 	loads := newLinkLoads()
-	loads.record(policy.LinkLoad{Upstream: "transit", Rate: 1e9, At: noon.Add(-time.Minute)})
+	loads.record(record.LinkLoad{Upstream: "transit", Rate: 1e9, At: noon.Add(-time.Minute)})
 	b := &batch{batchCache: schedule.NewCache(), termCache: term, at: noon, loads: loads}
 	// M1 was reported in an earlier batch, M2 also in the current batch, and M3 never.
 	term.Reported[1] = schedule.LastReport{At: noon}
 	term.Reported[2] = schedule.LastReport{At: noon}
 	b.batchCache.Reported[2] = schedule.LastReport{At: noon.Add(time.Minute), Source: "flowmon", Confidence: 0.5}
-	for id, want := range map[policy.MitigationID]policy.AttackReport{
+	for id, want := range map[record.MitigationID]record.AttackReport{
 		1: {ID: 1, At: noon},
 		2: {ID: 2, At: noon.Add(time.Minute), Source: "flowmon", Confidence: 0.5},
 		3: {ID: 3},

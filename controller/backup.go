@@ -14,6 +14,7 @@ import (
 
 	"github.com/tidegate/tidegate/controller/internal/codec"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // A backup consists of the line backupMagic, a line with the BackupHead as JSON, a snapshot, and
@@ -36,7 +37,7 @@ var ErrNotEmpty = errors.New("the data directory is not empty")
 type BackupHead struct {
 	Cluster string       `json:"cluster"`
 	Level   policy.Level `json:"level"`
-	Index   policy.Index `json:"index"`
+	Index   record.Index `json:"index"`
 	At      time.Time    `json:"at"` // time of the backup's last entry
 	Node    string       `json:"node"`
 	Version string       `json:"version"`
@@ -156,7 +157,7 @@ func (r recoveryLogStore) DeleteRange(first, last uint64) error {
 
 // Recovered describes the result of Controller.Recover.
 type Recovered struct {
-	Index   policy.Index
+	Index   record.Index
 	At      time.Time
 	Removed []string // names of the removed members
 	State   *policy.State
@@ -241,7 +242,7 @@ func (f *fsm) replayWholeLog(stores Stores) (last raft.Log, err error) {
 // removeOtherMembers appends a log entry that removes all other members from the State, and returns
 // their names. Without that entry, the leader would add them to the raft configuration again.
 func (c *Controller) removeOtherMembers(s *policy.State, last raft.Log, reason string) (names []string, err error) {
-	it := codec.Item{By: policy.Principal("member/" + c.self.ID), Reason: "recovered as the only survivor: " + reason}
+	it := codec.Item{By: record.Principal("member/" + c.self.ID), Reason: "recovered as the only survivor: " + reason}
 	for m := range s.Members() {
 		if m.Name != c.self.ID {
 			it.Changes = append(it.Changes, &policy.RemoveMember{Name: m.Name})

@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/schedule"
 )
 
@@ -44,7 +45,7 @@ type batch struct {
 	state      *policy.State
 	draft      *policy.Batch // applies the items to produce state
 	rolledBack bool          // an item failed and was rolled back
-	index      policy.Index  // lowest index that the entry can get
+	index      record.Index  // lowest index that the entry can get
 	at         time.Time
 	items      [][]byte
 	size       int
@@ -117,7 +118,7 @@ func (b *batch) addDecision(cmd Command, digest [32]byte, d decide.Decision) (de
 		b.movesDiversions = true
 	}
 	if cmd.RequestID != "" {
-		ids := mapSlice(d.Mitigations, func(m *policy.Mitigation) policy.MitigationID { return m.ID })
+		ids := mapSlice(d.Mitigations, func(m *record.Mitigation) record.MitigationID { return m.ID })
 		changes = append(changes[:len(changes):len(changes)], &policy.PutResult{Result: policy.Result{
 			RequestID: cmd.RequestID, By: cmd.By, Digest: digest, Verdict: d.Verdict, Mitigations: ids,
 		}})
@@ -136,8 +137,8 @@ func (b *batch) addDecision(cmd Command, digest [32]byte, d decide.Decision) (de
 }
 
 func refusedDecision(code reason.Code, err error) decide.Decision {
-	return decide.Decision{Verdict: policy.Verdict{
-		Kind: policy.Refused, Reason: reason.Reason{Code: code, Text: err.Error()},
+	return decide.Decision{Verdict: record.Verdict{
+		Kind: record.Refused, Reason: reason.Reason{Code: code, Text: err.Error()},
 	}}
 }
 
@@ -204,7 +205,7 @@ func (b *batch) decideWrite(w *queuedWrite) (Outcome, error) {
 	}
 	cmd.Request = b.withLeaderObservations(cmd.Request)
 	d, err := b.decideAndAdd(cmd, w.digest)
-	acceptedWithoutChanges := len(d.Changes) == 0 && d.Verdict.Kind != policy.Refused
+	acceptedWithoutChanges := len(d.Changes) == 0 && d.Verdict.Kind != record.Refused
 	if err == nil && w.cmd.RequestID != "" && acceptedWithoutChanges {
 		// Store the result, so that a retry also gets "nothing to do" regardless of later changes.
 		w.resultStored = true
@@ -252,7 +253,7 @@ func (b *batch) withLeaderObservations(r decide.Request) decide.Request {
 		last = b.termCache.Reported[a.Mitigation]
 	}
 	cp := *a
-	cp.Report = &policy.AttackReport{ID: a.Mitigation, At: last.At, Confidence: last.Confidence, Source: last.Source, Rate: last.Rate}
+	cp.Report = &record.AttackReport{ID: a.Mitigation, At: last.At, Confidence: last.Confidence, Source: last.Source, Rate: last.Rate}
 	cp.Loads = b.loads.measuredSince(b.at.Add(-LoadsRemembered))
 	return &cp
 }
@@ -296,7 +297,7 @@ func (b *batch) timeLimitReached() bool {
 
 // decideSignal returns the verdict for one signal, from the signal cache if possible, and adds any
 // changes to the batch. It returns false if the batch is full.
-func (b *batch) decideSignal(by policy.Principal, sig *attack.Signal) (policy.Verdict, bool) {
+func (b *batch) decideSignal(by record.Principal, sig *attack.Signal) (record.Verdict, bool) {
 	k := schedule.AttackKey{Source: sig.Source, AttackID: sig.AttackID}
 	s, ok := b.batchCache.Get(k)
 	if !ok {
@@ -314,13 +315,13 @@ func (b *batch) decideSignal(by policy.Principal, sig *attack.Signal) (policy.Ve
 			return v, true
 		}
 	}
-	var index policy.Index
+	var index record.Index
 	if len(b.items) == 0 {
 		index = b.state.Index()
 	}
 	d, err := b.decideAndAdd(Command{By: by, Request: &decide.SignalRequest{Signal: *sig}}, [32]byte{})
 	if err != nil {
-		return policy.Verdict{}, false
+		return record.Verdict{}, false
 	}
 	if len(d.Violations) > 0 || sig.Drill {
 		return d.Verdict, true // Not cached, so the sequence number can be used again.
@@ -333,8 +334,8 @@ func (b *batch) decideSignal(by policy.Principal, sig *attack.Signal) (policy.Ve
 	if !ok || code != s.Verdict.Reason.Code {
 		b.recordDetectorEvent(sig, code) // Count an attack again only when its reason code changes.
 	}
-	latest := schedule.CachedSignal{Verdict: d.Verdict, Index: index, Last: policy.Attack{Source: k.Source, AttackID: k.AttackID, At: b.at, Seq: sig.Seq, Digest: digest}}
-	if d.Verdict.Kind == policy.Ended {
+	latest := schedule.CachedSignal{Verdict: d.Verdict, Index: index, Last: record.Attack{Source: k.Source, AttackID: k.AttackID, At: b.at, Seq: sig.Seq, Digest: digest}}
+	if d.Verdict.Kind == record.Ended {
 		latest.Last.Ended = true
 	} else {
 		latest.Last.Mitigation = d.Verdict.Mitigation
@@ -356,7 +357,7 @@ func (b *batch) decideSignal(by policy.Principal, sig *attack.Signal) (policy.Ve
 
 // recordOngoingAttack updates the LastReport of the mitigation that the verdict names, if the
 // signal shows that the attack continues.
-func (b *batch) recordOngoingAttack(sig *attack.Signal, v policy.Verdict) {
+func (b *batch) recordOngoingAttack(sig *attack.Signal, v record.Verdict) {
 	if !decide.Renews(&v, sig) {
 		return
 	}
@@ -368,7 +369,7 @@ func (b *batch) recordOngoingAttack(sig *attack.Signal, v policy.Verdict) {
 	m, active := b.state.Mitigation(v.Mitigation)
 	key := schedule.AttackKey{Source: sig.Source, AttackID: sig.AttackID}
 	last.Unseen = sig.RenewOnly && (last.Unseen || key == last.RateOf)
-	if v.Kind != policy.Observed && !sig.RenewOnly {
+	if v.Kind != record.Observed && !sig.RenewOnly {
 		last.At = b.at
 		last.Confidence = sig.Confidence
 		last.Source = sig.Source
@@ -382,7 +383,7 @@ func (b *batch) recordOngoingAttack(sig *attack.Signal, v policy.Verdict) {
 		}
 		if rate == 0 {
 			last.RatelessAt = b.at
-		} else if rate >= last.Rate || key == last.RateOf || b.at.Sub(last.RateAt) > policy.EscalationFreshness {
+		} else if rate >= last.Rate || key == last.RateOf || b.at.Sub(last.RateAt) > record.EscalationFreshness {
 			last.Rate = rate
 			last.RateOf = key
 			last.RateAt = b.at
@@ -396,7 +397,7 @@ func (b *batch) recordOngoingAttack(sig *attack.Signal, v policy.Verdict) {
 }
 
 // recordRepeatedSignal records a signal that repeats, predates or conflicts with an earlier one.
-func (b *batch) recordRepeatedSignal(sig *attack.Signal, v policy.Verdict) {
+func (b *batch) recordRepeatedSignal(sig *attack.Signal, v record.Verdict) {
 	if v.Reason.Code == reason.SeqConflict {
 		b.recordDetectorEvent(sig, v.Reason.Code)
 	}
@@ -411,7 +412,7 @@ func (b *batch) recordDetectorEvent(sig *attack.Signal, code reason.Code) {
 
 // isCachedVerdictValid reports whether the cached verdict v may be reused. A signal from a detector
 // that is now quarantined must not be answered as a repetition.
-func (b *batch) isCachedVerdictValid(sig *attack.Signal, v policy.Verdict) bool {
+func (b *batch) isCachedVerdictValid(sig *attack.Signal, v record.Verdict) bool {
 	if v.Reason.Code != reason.Repetition {
 		return true
 	}
@@ -428,7 +429,7 @@ func (b *batch) sendResponses(s *policy.State) {
 		out := w.out
 		if len(out.Decision.Changes) > 0 || w.resultStored {
 			out.Index = s.Index()
-			out.Decision.Mitigations = mapSlice(out.Decision.Mitigations, func(m *policy.Mitigation) *policy.Mitigation {
+			out.Decision.Mitigations = mapSlice(out.Decision.Mitigations, func(m *record.Mitigation) *record.Mitigation {
 				if now, ok := s.Mitigation(m.ID); ok {
 					return now
 				}

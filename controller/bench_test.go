@@ -20,6 +20,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // manyMitigations returns an FSM with the base documents and n active mitigations.
@@ -54,7 +55,7 @@ func manyMitigations(t testing.TB, n int) *fsm {
 		changes = nil
 		for range min(500, n-id) {
 			m := *first.Mitigations[0]
-			m.ID = policy.MitigationID(id + 1)
+			m.ID = record.MitigationID(id + 1)
 			p := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(id >> 16), byte(id >> 8), byte(id)}), 32)
 			match, err := m.Variants[0].WithDestination(p)
 			if err != nil {
@@ -171,7 +172,7 @@ func heapOfAttacks(b *testing.B, attacks int, vector attack.Vector, ports, rules
 		if ports > 0 {
 			sig.DestinationPorts = []flowspec.Range{flowspec.One(uint64(2000 + i%ports))}
 		}
-		d := decide.Decide(f.state.Load(), &decide.SignalRequest{Signal: sig}, policy.Entry{Index: policy.Index(index + 1), At: at, By: "leader/n1"})
+		d := decide.Decide(f.state.Load(), &decide.SignalRequest{Signal: sig}, policy.Entry{Index: record.Index(index + 1), At: at, By: "leader/n1"})
 		if len(d.Mitigations) != 1 {
 			b.Fatalf("signal: verdict = %+v, want one mitigation", d.Verdict)
 		}
@@ -221,7 +222,7 @@ func benchCluster(b *testing.B, n int) *Controller {
 	docs := baseDocuments()
 	docs[0].(*inventory.Customer).Official[0] = pfx("10.0.0.0/8")
 	docs[0].(*inventory.Customer).Links = nil
-	if out, err := leader.Write(context.Background(), Command{By: operator, Request: &decide.ApplyRequest{Documents: docs}}); err != nil || out.Decision.Verdict.Kind == policy.Refused {
+	if out, err := leader.Write(context.Background(), Command{By: operator, Request: &decide.ApplyRequest{Documents: docs}}); err != nil || out.Decision.Verdict.Kind == record.Refused {
 		b.Fatal(err, out.Decision.Verdict)
 	}
 	return leader
@@ -241,7 +242,7 @@ func BenchmarkCommit(b *testing.B) {
 				vs, err := l.Report(b.Context(), "detector/bench", []attack.Signal{
 					signal("bench", itoa(i), 1, "10."+itoa(i>>14&255)+"."+itoa(i>>6&255)+"."+itoa(i&63*4)+"/32"),
 				})
-				if err != nil || (vs[0].Kind != policy.Mitigated && i < 9000) {
+				if err != nil || (vs[0].Kind != record.Mitigated && i < 9000) {
 					b.Fatalf("Report: error %v, verdicts %+v; want no error and Mitigated", err, vs)
 				}
 				took = append(took, time.Since(t0))

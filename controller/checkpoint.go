@@ -12,6 +12,7 @@ import (
 	"weak"
 
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // checkpointsKept is the number of checkpoints that a node keeps. It needs several because other
@@ -41,7 +42,7 @@ var ErrDiverged = errors.New(divergedText)
 // the log index passes a multiple of Config.CheckEvery, or the log time one of Config.CheckInterval.
 // A State that has not changed for that interval is a checkpoint too.
 type Checkpoint struct {
-	Index  policy.Index
+	Index  record.Index
 	Digest [32]byte
 }
 

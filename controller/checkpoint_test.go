@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/internal/testing/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // exchangeCheckpoints gives each node the checkpoints of all others, as the API does every few
@@ -28,7 +29,7 @@ func (cl *cluster) exchangeCheckpoints() {
 func (n *node) corruptState() {
 	n.t.Helper()
 	s := n.c.State()
-	bad, err := s.Apply(policy.Entry{Index: s.Index(), At: s.At()}, []policy.Change{&policy.PutAttack{Attack: policy.Attack{Source: "nobody", AttackID: "x", Seq: 1}}})
+	bad, err := s.Apply(policy.Entry{Index: s.Index(), At: s.At()}, []policy.Change{&policy.PutAttack{Attack: record.Attack{Source: "nobody", AttackID: "x", Seq: 1}}})
 	if err != nil {
 		n.t.Fatal(err)
 	}
@@ -178,7 +179,7 @@ func TestOptionalCheckpointSkippedAfterSlowDigest(t *testing.T) {
 		c := &divergenceChecker{every: 16, wake: make(chan struct{}, 1), members: func() []Member { return nil }, interval: time.Hour, state: policy.NewState}
 		go c.run(t.Context())
 		// pass applies an entry with the given index and then waits.
-		pass := func(index policy.Index, then time.Duration) {
+		pass := func(index record.Index, then time.Duration) {
 			next, err := s.Apply(policy.Entry{Index: index, At: s.At()}, nil)
 			if err != nil {
 				t.Fatal(err)
@@ -196,7 +197,7 @@ func TestOptionalCheckpointSkippedAfterSlowDigest(t *testing.T) {
 		pass(144, soon)
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if got := mapSlice(c.own, func(p Checkpoint) policy.Index { return p.Index }); !slices.Equal(got, []policy.Index{96, 128, 144}) {
+		if got := mapSlice(c.own, func(p Checkpoint) record.Index { return p.Index }); !slices.Equal(got, []record.Index{96, 128, 144}) {
 			t.Errorf("checkpoint indexes = %v, want [96 128 144]", got)
 		}
 	})

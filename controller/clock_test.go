@@ -6,15 +6,15 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/internal/testing/faketime"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // waitForEnd waits until a mitigation has ended and returns the time since began.
-func (cl *cluster) waitForEnd(id policy.MitigationID, began time.Time) time.Duration {
+func (cl *cluster) waitForEnd(id record.MitigationID, began time.Time) time.Duration {
 	cl.t.Helper()
 	cl.wait("the mitigation to end", func() bool {
 		m, ok := cl.leader().c.State().Mitigation(id)
-		return ok && m.Phase == policy.Over
+		return ok && m.Phase == record.Over
 	})
 	return time.Since(began)
 }

@@ -31,6 +31,7 @@ import (
 	"github.com/tidegate/tidegate/controller/internal/logstore"
 	"github.com/tidegate/tidegate/controller/internal/raftlog"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // Controller is one node of the cluster. Its methods are safe for concurrent use before, during and
@@ -243,7 +244,7 @@ func (c *Controller) Run(ctx context.Context) (err error) {
 	g.Go(func() error {
 		rec := &reconciler{
 			log: c.log, fsm: c.fsm, tracker: c.tracker, speaker: c.deps.Speaker, elapsed: c.deps.Elapsed, self: c.cfg.NodeID,
-			isCurrent: c.Current, secret: c.deps.Secret, deadlines: make(map[policy.MitigationID]mitigationDeadline),
+			isCurrent: c.Current, secret: c.deps.Secret, deadlines: make(map[record.MitigationID]mitigationDeadline),
 		}
 		rec.run(gctx)
 		return nil
@@ -319,7 +320,7 @@ func (c *Controller) startRaft() (*raftRuntime, error) {
 	r.decider = &decider{
 		log: c.log, raft: r.raft, fsm: c.fsm, tracker: c.tracker, queue: c.queue, packer: c.packer, metrics: c.metrics,
 		elapsed: c.deps.Elapsed, leaseEvery: c.cfg.LeaseEvery,
-		member: policy.Principal("member/" + c.cfg.NodeID), membersToRecord: c.membersToRecord, notLeader: c.notLeaderError, resumed: r.resumed,
+		member: record.Principal("member/" + c.cfg.NodeID), membersToRecord: c.membersToRecord, notLeader: c.notLeaderError, resumed: r.resumed,
 		stalled: r.watchdog.stalled, othersHaveQuorum: c.othersHaveQuorum, loads: c.loads, raised: c.deps.Raised,
 	}
 	c.runtime.Store(r)
@@ -417,7 +418,7 @@ func (c *Controller) shutdownRaft(r *raftRuntime, limit time.Duration) error {
 
 // isLatestCommit reports whether the entry with the given term and index is the newest one that a
 // live leader has committed.
-func (c *Controller) isLatestCommit(term uint64, index policy.Index) bool {
+func (c *Controller) isLatestCommit(term uint64, index record.Index) bool {
 	if r := c.runtime.Load(); r != nil && r.raft.State() == raft.Leader {
 		return r.raft.CurrentTerm() == term
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestWriteReachesEverySpeaker checks that a mitigation started on the leader gives all three
@@ -100,7 +101,7 @@ func TestRepeatedRequestIDIsAppliedOnce(t *testing.T) {
 		for range 5 {
 			go func() { outs <- l.write(start("203.0.113.9/32", "same")) }()
 		}
-		var index policy.Index
+		var index record.Index
 		repeats := 0
 		for range 5 {
 			out := <-outs
@@ -176,7 +177,7 @@ func TestDecisionWithoutChangeWritesNoEntry(t *testing.T) {
 		for range 10 {
 			// The documents are already applied, and no customer owns 198.51.100.1.
 			l.write(apply(""))
-			if v := l.report(signal("fnm", "x", 1, "198.51.100.1/32")); v[0].Kind != policy.Refused {
+			if v := l.report(signal("fnm", "x", 1, "198.51.100.1/32")); v[0].Kind != record.Refused {
 				t.Fatalf("signal for an unowned target: verdict = %+v, want Refused", v[0])
 			}
 		}
@@ -200,7 +201,7 @@ func TestSignalBatchIsCommittedAsOneLogEntry(t *testing.T) {
 			sigs = append(sigs, signal("fnm", string(rune('A'+i)), 1, "203.0.113."+itoa(10+i)+"/32"))
 		}
 		for i, v := range l.report(sigs...) {
-			if v.Kind != policy.Mitigated {
+			if v.Kind != record.Mitigated {
 				t.Fatalf("signal %d: verdict = %+v, want Mitigated", i, v)
 			}
 		}
@@ -221,7 +222,7 @@ func TestSignalDeduplicationSurvivesElections(t *testing.T) {
 		l.write(apply("a"))
 		s := signal("fnm", "dns", 5, "203.0.113.9/32")
 		v := l.report(s)[0]
-		if v.Kind != policy.Mitigated {
+		if v.Kind != record.Mitigated {
 			t.Fatalf("first signal: verdict = %+v, want Mitigated", v)
 		}
 		id := v.Mitigation
@@ -231,7 +232,7 @@ func TestSignalDeduplicationSurvivesElections(t *testing.T) {
 			l = cl.leader(old)
 			cl.reconnect(old)
 			for range 3 { // the first is evaluated against the state, the others use the cache
-				if v := l.report(s)[0]; v.Kind != policy.Merged || v.Mitigation != id {
+				if v := l.report(s)[0]; v.Kind != record.Merged || v.Mitigation != id {
 					t.Errorf("repeated signal: verdict = %+v, want Merged into M%d", v, id)
 				}
 			}
@@ -252,7 +253,7 @@ func TestSignalDeduplicationSurvivesElections(t *testing.T) {
 		}
 		end := s
 		end.Seq, end.Kind = 6, attack.SignalEnd
-		if v := l.report(end)[0]; v.Kind != policy.Ended {
+		if v := l.report(end)[0]; v.Kind != record.Ended {
 			t.Errorf("end signal: verdict = %+v, want Ended", v)
 		}
 		if n := l.c.State().ActiveCount(); n != 0 {
@@ -270,7 +271,7 @@ func TestSequenceChecksApplyToRefusedSignals(t *testing.T) {
 		l := cl.leader()
 		// No documents are applied yet, so no customer owns the target.
 		s := signal("fnm", "x", 7, "198.51.100.1/32")
-		if v := l.report(s)[0]; v.Kind != policy.Refused {
+		if v := l.report(s)[0]; v.Kind != record.Refused {
 			t.Fatalf("signal for an unowned target: verdict = %+v, want Refused", v)
 		}
 		other := s
@@ -288,7 +289,7 @@ func TestSequenceChecksApplyToRefusedSignals(t *testing.T) {
 		docs[0].(*inventory.Customer).Official[0] = pfx("198.51.100.0/24")
 		docs[0].(*inventory.Customer).Links = nil
 		l.write(Command{By: operator, Request: &decide.ApplyRequest{Documents: docs}})
-		if v := l.report(s)[0]; v.Kind != policy.Mitigated {
+		if v := l.report(s)[0]; v.Kind != record.Mitigated {
 			t.Errorf("after the inventory changed: verdict = %+v, want Mitigated", v)
 		}
 	})
@@ -321,7 +322,7 @@ func TestMitigationExpiresOnAllNodesDespiteSkew(t *testing.T) {
 		for _, n := range cl.nodes {
 			set, _ := n.speaker.get()
 			got, _ := n.c.State().Mitigation(m.ID)
-			if len(set.Routes) != 0 || got.Phase != policy.Over || got.End != policy.EndExpired {
+			if len(set.Routes) != 0 || got.Phase != record.Over || got.End != record.EndExpired {
 				t.Errorf("%s after the lifetime: %d rules, End = %q; want 0 rules and an expired mitigation", n.id, len(set.Routes), got.End)
 			}
 		}

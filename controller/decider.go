@@ -15,6 +15,7 @@ import (
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/schedule"
 )
 
@@ -58,10 +59,10 @@ type decider struct {
 	metrics    *metrics
 	elapsed    func() wanted.Instant
 	leaseEvery time.Duration
-	member     policy.Principal // principal of the leader's own actions
+	member     record.Principal // principal of the leader's own actions
 	// membersToRecord returns the members that must be written to the State, or nil if there are
 	// none. The function itself may be nil.
-	membersToRecord func() []policy.Member
+	membersToRecord func() []record.Member
 	// notLeader returns the error for waiting callers when this node is not the leader.
 	notLeader func() error
 	resumed   <-chan raft.Observation // signalled when a follower reconnects
@@ -303,15 +304,15 @@ func (s *leaderSession) leaderCommands(st *policy.State, now time.Time) []Comman
 	}
 	if periodicDue {
 		s.renewAt = now.Add(renewEvery)
-		if st.ActiveCountOf(policy.UnassignedID) > 0 && s.loads.outbound.Load() != nil {
+		if st.ActiveCountOf(record.UnassignedID) > 0 && s.loads.outbound.Load() != nil {
 			cmds = append(cmds, Command{By: s.member, Reason: "outbound flows of unassigned space", Request: &decide.ReviewUnassignedRequest{}})
 		}
 		if st.UsesScrubbers() {
 			cmds = append(cmds, Command{By: s.member, Reason: "health and load of scrubbers", Request: s.scrubberRequest(now)})
 		}
-		loads := s.loads.measuredSince(now.Add(-policy.LoadFreshness))
+		loads := s.loads.measuredSince(now.Add(-record.LoadFreshness))
 		if r := s.cache.OffloadRequest(st, now, loads); r != nil {
-			r.Baselines = s.loads.baselinesSince(maxTime(s.anchor, now.Add(-policy.LoadFreshness)))
+			r.Baselines = s.loads.baselinesSince(maxTime(s.anchor, now.Add(-record.LoadFreshness)))
 			cmds = append(cmds, Command{By: s.member, Reason: "filtering by providers", Request: r})
 		}
 		if r := s.cache.EscalationRequest(st, now, loads); len(r.Reports) > 0 {
@@ -343,7 +344,7 @@ func (s *leaderSession) processBatch() error {
 		st := s.fsm.state.Load()
 		b := newBatch(s.log, s.packer, st, now, s.cache)
 		b.loads = s.loads
-		b.index = max(b.index, policy.Index(s.raft.LastIndex()+1))
+		b.index = max(b.index, record.Index(s.raft.LastIndex()+1))
 		if !s.backlogFirst {
 			for _, cmd := range s.leaderCommands(st, now) {
 				if err := b.addLeaderCommand(cmd); err != nil {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // establishLevel brings the cluster to a level at which this version can decide requests. It must
@@ -37,13 +38,13 @@ func (s *leaderSession) establishLevel() error {
 func (s *leaderSession) raiseToLevelMin(st *policy.State) (*policy.State, string, error) {
 	b := newBatch(s.log, s.packer, st, s.entryTime(), s.cache)
 	b.loads = s.loads
-	b.index = max(b.index, policy.Index(s.raft.LastIndex()+1))
+	b.index = max(b.index, record.Index(s.raft.LastIndex()+1))
 	cmd := Command{By: s.member, Reason: "the lowest level that this version supports", Request: &decide.FinalizeRequest{Level: policy.LevelMin}}
 	d, err := b.decideAndAdd(cmd, [32]byte{})
 	if err != nil {
 		return nil, "", err
 	}
-	if d.Verdict.Kind == policy.Refused {
+	if d.Verdict.Kind == record.Refused {
 		return nil, "", fmt.Errorf("%w: %s", ErrNotApplied, d.Verdict.Reason.Text)
 	}
 	res, err := s.commit(b)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/testing/faketime"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // storeLogAtLevel gives every node of cl, which must not be running, the log of a cluster at the
@@ -56,7 +57,7 @@ func TestLeaderRaisesOlderClusterToLevelMin(t *testing.T) {
 				func() {
 					defer cl.start().stop()
 					l := cl.leader()
-					if v := l.write(start("203.0.113.9/32", "s1")).Decision.Verdict; v.Kind != policy.Mitigated {
+					if v := l.write(start("203.0.113.9/32", "s1")).Decision.Verdict; v.Kind != record.Mitigated {
 						t.Errorf("verdict = %+v, want Mitigated", v)
 					}
 					cl.waitForSync()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/schedule"
 )
 
@@ -21,7 +22,7 @@ func TestLargeRenewalIsSplitAcrossEntries(t *testing.T) {
 	f := manyMitigations(t, 40)
 	at := f.state.Load().At()
 	r := rand.New(rand.NewPCG(7, 8))
-	for id := policy.MitigationID(1); id <= 40; id++ {
+	for id := record.MitigationID(1); id <= 40; id++ {
 		m, _ := f.state.Load().Mitigation(id)
 		cp := *m
 		// A random note of 320 KiB makes each mitigation large even when it is compressed.
@@ -36,7 +37,7 @@ func TestLargeRenewalIsSplitAcrossEntries(t *testing.T) {
 	rounds := 0
 	// left returns the mitigations that are not yet renewed: those with less than half of their
 	// lifetime remaining.
-	left := func() (ids []policy.MitigationID) {
+	left := func() (ids []record.MitigationID) {
 		for m := range f.state.Load().Active() {
 			if m.Expires.Sub(late) < m.Lifetime/2 {
 				ids = append(ids, m.ID)

@@ -22,6 +22,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/schedule"
 )
 
@@ -31,11 +32,11 @@ func TestRenewalRequestSortsIDs(t *testing.T) {
 	f := manyMitigations(t, 40)
 	s := f.state.Load()
 	m := schedule.NewCache()
-	for id := policy.MitigationID(1); id <= 40; id++ {
+	for id := record.MitigationID(1); id <= 40; id++ {
 		old, _ := s.Mitigation(id)
 		cp := *old
 		// Only mitigations that a policy started are renewed by reports.
-		cp.Origin = policy.FromPolicy
+		cp.Origin = record.FromPolicy
 		next, err := s.Apply(policy.Entry{Index: s.Index(), At: s.At()}, []policy.Change{&policy.PutMitigation{Mitigation: &cp}})
 		if err != nil {
 			t.Fatal(err)
@@ -90,12 +91,12 @@ func TestFailedBatchItemLeavesOtherItemsIntact(t *testing.T) {
 		l.write(apply(""))
 		s := &leaderSession{decider: l.c.runtime.Load().decider}
 		b := newBatch(s.log, s.packer, l.c.State(), l.c.State().At(), schedule.NewCache())
-		b.index = policy.Index(s.raft.LastIndex() + 1)
+		b.index = record.Index(s.raft.LastIndex() + 1)
 		cmd := start("203.0.113.9/32", "")
 		if _, err := b.decideAndAdd(cmd, [32]byte{}); err != nil {
 			t.Fatal(err)
 		}
-		end := &policy.EndMitigation{ID: 1, Cause: policy.EndExpired}
+		end := &policy.EndMitigation{ID: 1, Cause: record.EndExpired}
 		if err := b.addItem(cmd.entry(b.index, b.at), []policy.Change{end, end}, nil); !errors.Is(err, policy.ErrBadChange) {
 			t.Fatalf("addItem that ends a mitigation twice = %v, want ErrBadChange", err)
 		}
@@ -122,7 +123,7 @@ func TestLeaderReusesPrecomputedBatchState(t *testing.T) {
 	b.index = base.Index() + 3 // raft has put two entries of its own in between
 	for i, addr := range []string{"10.201.0.1/32", "10.202.0.1/32"} {
 		sig := signal("fnm", addr, 1, addr)
-		if v, ok := b.decideSignal("detector/fnm", &sig); !ok || v.Kind != policy.Mitigated {
+		if v, ok := b.decideSignal("detector/fnm", &sig); !ok || v.Kind != record.Mitigated {
 			t.Fatalf("decideSignal(attack on %s) = %+v, %t; want Mitigated, true", addr, v, ok)
 		}
 		data, err := f.packer.Pack(base.Index(), b.at, b.items)
@@ -157,7 +158,7 @@ func TestSeqConflictDetectedWithEmptyCache(t *testing.T) {
 	base := f.state.Load()
 	b := newBatch(slog.New(slog.DiscardHandler), f.packer, base, base.At(), schedule.NewCache())
 	sig := signal("fnm", "10.201.0.1/32", 5, "10.201.0.1/32")
-	if v, _ := b.decideSignal("detector/fnm", &sig); v.Kind != policy.Mitigated {
+	if v, _ := b.decideSignal("detector/fnm", &sig); v.Kind != record.Mitigated {
 		t.Fatalf("first signal: verdict = %+v, want Mitigated", v)
 	}
 	end := sig
@@ -181,7 +182,7 @@ func TestUncommittedBatchCacheIsDiscarded(t *testing.T) {
 	other := sig
 	other.Targets = []netip.Prefix{pfx("198.51.100.2/32")}
 	b := newBatch(slog.New(slog.DiscardHandler), f.packer, f.state.Load(), f.state.Load().At(), term)
-	if v, ok := b.decideSignal("detector/fnm", &sig); !ok || v.Kind != policy.Refused {
+	if v, ok := b.decideSignal("detector/fnm", &sig); !ok || v.Kind != record.Refused {
 		t.Fatalf("signal for an unowned target: verdict = %+v, want Refused", v)
 	}
 	if v, _ := b.decideSignal("detector/fnm", &other); v.Reason.Code != reason.SeqConflict {
@@ -201,7 +202,7 @@ func TestEndedAttackIsEvictedFromSignalCache(t *testing.T) {
 	state := f.state.Load()
 	// judge decides sig in a batch of its own, and updates the State and the cache as a commit
 	// does.
-	judge := func(sig attack.Signal) policy.Verdict {
+	judge := func(sig attack.Signal) record.Verdict {
 		b := newBatch(slog.New(slog.DiscardHandler), f.packer, state, state.At(), term)
 		v, _ := b.decideSignal("detector/fnm", &sig)
 		state = b.state
@@ -211,10 +212,10 @@ func TestEndedAttackIsEvictedFromSignalCache(t *testing.T) {
 	start := signal("fnm", "x", 1, "10.201.0.1/32")
 	end := start
 	end.Kind, end.Seq = attack.SignalEnd, 2
-	if v := judge(start); v.Kind != policy.Mitigated || len(term.Young) != 1 {
+	if v := judge(start); v.Kind != record.Mitigated || len(term.Young) != 1 {
 		t.Fatalf("start signal: verdict %+v with %d attacks cached, want Mitigated and 1", v, len(term.Young))
 	}
-	if v := judge(end); v.Kind != policy.Ended || len(term.Young) != 0 {
+	if v := judge(end); v.Kind != record.Ended || len(term.Young) != 0 {
 		t.Errorf("end signal: verdict %+v with %d attacks cached, want Ended and 0", v, len(term.Young))
 	}
 	if v := judge(start); v.Reason.Code != reason.Stale {
@@ -267,7 +268,7 @@ func TestMetricsCountVerdictsAndBoundSourceLabels(t *testing.T) {
 		l.report(signal("fnm", "x", 1, "203.0.113.9/32"))
 		l.report(signal("fnm", "x", 1, "203.0.113.9/32"))
 		for i := range 2 * maxSourceLabels {
-			l.c.metrics.countShedSignals(policy.Principal("detector/"+itoa(i)), 1)
+			l.c.metrics.countShedSignals(record.Principal("detector/"+itoa(i)), 1)
 		}
 		want := `
 # HELP tidegate_active_mitigations Mitigations that are active.

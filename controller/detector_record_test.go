@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/schedule"
 )
 
@@ -95,7 +96,7 @@ func TestLeaderQuarantinesMisbehavingDetector(t *testing.T) {
 		mine := l.report(signal("mad", "before", 1, "203.0.113.9/32"))
 		entries := l.entryCount()
 		for i := range 12 {
-			if v := l.report(signal("mad", "wrong-"+itoa(i), 1, "192.0.2."+itoa(i)+"/32")); v[0].Kind != policy.Refused {
+			if v := l.report(signal("mad", "wrong-"+itoa(i), 1, "192.0.2."+itoa(i)+"/32")); v[0].Kind != record.Refused {
 				t.Fatalf("signal for the unowned target 192.0.2.%d: verdicts = %+v, want Refused", i, v)
 			}
 		}
@@ -121,15 +122,15 @@ func TestLeaderQuarantinesMisbehavingDetector(t *testing.T) {
 		if n := l.entryCount() - before; n > 2 {
 			t.Errorf("quarantined signals wrote %d log entries, want at most 2", n)
 		}
-		if v := l.report(signal("fnm", "other", 1, "203.0.113.10/32")); v[0].Kind != policy.Mitigated {
+		if v := l.report(signal("fnm", "other", 1, "203.0.113.10/32")); v[0].Kind != record.Mitigated {
 			t.Errorf("signal from another detector: verdict = %+v, want Mitigated", v[0])
 		}
-		if m, _ := l.c.State().Mitigation(mine[0].Mitigation); m == nil || m.Phase != policy.Active {
+		if m, _ := l.c.State().Mitigation(mine[0].Mitigation); m == nil || m.Phase != record.Active {
 			t.Errorf("mitigation started before the quarantine = %+v, want it Active", m)
 		}
 		time.Sleep(6 * time.Minute)
 		synctest.Wait()
-		if v := l.report(signal("mad", "after", 1, "203.0.113.11/32")); v[0].Kind != policy.Mitigated {
+		if v := l.report(signal("mad", "after", 1, "203.0.113.11/32")); v[0].Kind != record.Mitigated {
 			t.Errorf("after the quarantine: verdict = %+v, want Mitigated", v[0])
 		}
 	})
@@ -163,8 +164,8 @@ func TestQuarantinedDetectorStillRenewsMitigation(t *testing.T) {
 		}
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
-		if m, _ = l.c.State().Mitigation(m.ID); m.End != policy.EndExpired {
-			t.Errorf("after the lifetime: End = %q, want %q", m.End, policy.EndExpired)
+		if m, _ = l.c.State().Mitigation(m.ID); m.End != record.EndExpired {
+			t.Errorf("after the lifetime: End = %q, want %q", m.End, record.EndExpired)
 		}
 	})
 }
@@ -189,7 +190,7 @@ func TestTimedFreezeExpires(t *testing.T) {
 		if _, frozen := l.c.State().Frozen(); frozen {
 			t.Error("the cluster is still frozen after 10m1s, want the freeze to have ended")
 		}
-		if v := l.report(sig); v[0].Kind != policy.Mitigated {
+		if v := l.report(sig); v[0].Kind != record.Mitigated {
 			t.Errorf("after the freeze: verdict = %+v, want Mitigated", v[0])
 		}
 	})

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // tcpStreams is a plain TCP stream layer. The production binary uses TLS instead.
@@ -113,7 +113,7 @@ func TestClusterOnDiskKeepsStateAcrossRestart(t *testing.T) {
 			out, err = nodes[leader()].Write(t.Context(), cmd)
 			return err == nil
 		})
-		if out.Decision.Verdict.Kind == policy.Refused {
+		if out.Decision.Verdict.Kind == record.Refused {
 			t.Fatalf("Write: verdict = %+v, want it accepted", out.Decision.Verdict)
 		}
 		return out

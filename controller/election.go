@@ -9,7 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/schedule"
 )
 
@@ -63,7 +63,7 @@ func (c *Controller) awaitElectionTurn() bool {
 		return c.mayCampaign()
 	}
 	voters := c.voters()
-	if i := slices.IndexFunc(voters, func(v policy.Voter) bool { return v.Name == c.cfg.NodeID }); i >= 0 {
+	if i := slices.IndexFunc(voters, func(v record.Voter) bool { return v.Name == c.cfg.NodeID }); i >= 0 {
 		timedOut := schedule.MinTime(r.raft.LastContact().Add(c.cfg.Timing.Heartbeat), time.Now())
 		// The wait is at most half an election timeout. A shutdown cannot interrupt it.
 		<-time.After(time.Until(timedOut.Add(electionDelay(i, len(voters), c.cfg.Timing.Election))))

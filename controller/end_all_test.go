@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/controller/internal/codec"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/schedule"
 )
 
@@ -30,7 +31,7 @@ func tenThousandMitigations(t testing.TB) (f *fsm, started time.Duration) {
 	var changes []policy.Change
 	for i := range 10_000 {
 		m := *first.Mitigations[0]
-		m.ID = policy.MitigationID(i + 1)
+		m.ID = record.MitigationID(i + 1)
 		m.Targets, m.Cut.Pieces, m.Rules = nil, nil, nil
 		for j := range 16 {
 			p := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(i >> 8), byte(i), byte(16 * j)}), 32)
@@ -42,7 +43,7 @@ func tenThousandMitigations(t testing.TB) (f *fsm, started time.Duration) {
 			m.Rules = append(m.Rules, flowspec.Rule{Match: match, Actions: first.Mitigations[0].Rules[0].Actions})
 		}
 		changes = append(changes, &policy.PutMitigation{Mitigation: &m},
-			&policy.PutAttack{Attack: policy.Attack{Source: "fnm", AttackID: itoa(i), Seq: 1, Mitigation: m.ID}})
+			&policy.PutAttack{Attack: record.Attack{Source: "fnm", AttackID: itoa(i), Seq: 1, Mitigation: m.ID}})
 	}
 	begin := time.Now()
 	s, err := s.Apply(policy.Entry{Index: s.Index() + 1, At: s.At(), By: operator}, changes)
@@ -63,19 +64,19 @@ func TestPropertyEndingAllMitigationsFitsOneEntry(t *testing.T) {
 		name string
 		cmd  Command
 		at   time.Time
-		end  policy.EndCause
+		end  record.EndCause
 	}{
 		{"withdraw all", Command{
 			By: operator, RequestID: "r", Reason: strings.Repeat("it is 3 a.m. and everything must go ", 50), Request: &decide.WithdrawAllRequest{},
-		}, base.At(), policy.EndWithdrawn},
-		{"expiry", Command{By: "member/n1", Request: &decide.ExpireRequest{}}, base.At().Add(time.Hour), policy.EndExpired},
+		}, base.At(), record.EndWithdrawn},
+		{"expiry", Command{By: "member/n1", Request: &decide.ExpireRequest{}}, base.At().Add(time.Hour), record.EndExpired},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			f.publish(base)
 			b := newBatch(slog.New(slog.DiscardHandler), f.packer, base, row.at, schedule.NewCache())
 			begin := time.Now()
 			w := &queuedWrite{cmd: row.cmd, done: make(chan struct{})}
-			if !b.addWrite(w) || w.out.Decision.Verdict.Kind != policy.Ended || len(w.out.Decision.Mitigations) != 10_000 {
+			if !b.addWrite(w) || w.out.Decision.Verdict.Kind != record.Ended || len(w.out.Decision.Mitigations) != 10_000 {
 				t.Fatalf("verdict = %+v, want Ended for 10000 mitigations", w.out.Decision.Verdict)
 			}
 			data, err := f.packer.Pack(base.Index(), row.at, b.items)

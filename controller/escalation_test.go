@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/schedule"
 )
 
@@ -24,7 +25,7 @@ func applyWithTwoSteps() Command {
 	return Command{By: operator, Reason: "test", RequestID: "a", Request: &decide.ApplyRequest{Documents: docs}}
 }
 
-func (n *node) stepOf(id policy.MitigationID) int {
+func (n *node) stepOf(id record.MitigationID) int {
 	n.t.Helper()
 	m, ok := n.c.State().Mitigation(id)
 	if !ok {
@@ -149,7 +150,7 @@ func TestOnlySameAttackClearsMayBeLegitimateFlag(t *testing.T) {
 	}{{"flows", true, true}, {"fnm", false, true}, {"flows", false, false}} {
 		sig := signal(row.source, "a", 1, "203.0.113.9/32")
 		sig.Proposal = &attack.Proposal{MayBeLegitimate: row.crowd}
-		b.recordOngoingAttack(&sig, policy.Verdict{Kind: policy.Merged, Mitigation: 1})
+		b.recordOngoingAttack(&sig, record.Verdict{Kind: record.Merged, Mitigation: 1})
 		if last := b.batchCache.Reported[1]; last.MayBeLegitimate(b.at) != row.want {
 			t.Errorf("after report %d: mayBeLegitimate = %t, want %t (last report: %+v)", i+1, !row.want, row.want, last)
 		}
@@ -170,7 +171,7 @@ func TestHoldDownEndsOnTimeAfterLeaderChange(t *testing.T) {
 			}
 		}
 		l.write(cmd)
-		phase := func(n *node) policy.Phase {
+		phase := func(n *node) record.Phase {
 			m, _ := n.c.State().Mitigation(1)
 			return m.Phase
 		}
@@ -179,8 +180,8 @@ func TestHoldDownEndsOnTimeAfterLeaderChange(t *testing.T) {
 			l.report(signal("fnm", "a", 2*pulse+1, "203.0.113.9/32"))
 			over := signal("fnm", "a", 2*pulse+2, "203.0.113.9/32")
 			over.Kind = attack.SignalEnd
-			if v := l.report(over)[0]; v.Kind != policy.Ended || phase(l) != policy.Ending {
-				t.Fatalf("after the end signal: phase %d, verdict %+v; want phase %d (Ending) and verdict Ended", phase(l), v, policy.Ending)
+			if v := l.report(over)[0]; v.Kind != record.Ended || phase(l) != record.Ending {
+				t.Fatalf("after the end signal: phase %d, verdict %+v; want phase %d (Ending) and verdict Ended", phase(l), v, record.Ending)
 			}
 			time.Sleep(time.Minute)
 		}
@@ -189,15 +190,15 @@ func TestHoldDownEndsOnTimeAfterLeaderChange(t *testing.T) {
 		l2 := cl.leader(l)
 		// The second pulse doubled the hold-down time to 4m.
 		time.Sleep(2*time.Minute + 50*time.Second)
-		if p := phase(l2); p != policy.Ending {
-			t.Fatalf("before the hold-down time expires: phase = %d, want %d (Ending)", p, policy.Ending)
+		if p := phase(l2); p != record.Ending {
+			t.Fatalf("before the hold-down time expires: phase = %d, want %d (Ending)", p, record.Ending)
 		}
 		if set, _ := l2.speaker.get(); len(set.Routes) == 0 {
 			t.Error("no routes are announced during the hold-down time, want at least 1")
 		}
-		cl.wait("the mitigation to end", func() bool { return phase(l2) == policy.Over })
+		cl.wait("the mitigation to end", func() bool { return phase(l2) == record.Over })
 		cl.wait("the routes to be withdrawn", func() bool { set, _ := l2.speaker.get(); return len(set.Routes) == 0 })
-		if m, _ := l2.c.State().Mitigation(1); m.End != policy.EndAttackOver || m.EndedAt.Sub(m.EndsAt) > time.Second {
+		if m, _ := l2.c.State().Mitigation(1); m.End != record.EndAttackOver || m.EndedAt.Sub(m.EndsAt) > time.Second {
 			t.Errorf("ended as %q at %s, want EndAttackOver within 1s of %s", m.End, m.EndedAt, m.EndsAt)
 		}
 	})

@@ -15,6 +15,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/schedule"
 )
 
@@ -139,7 +140,7 @@ func newTimedSession(t *testing.T, each time.Duration) *timedSession {
 // send queues a chunk of n signals from source. No customer owns their target, so each is Refused
 // once it is decided. The chunk's field next counts the decided signals.
 func (x *timedSession) send(source string, n int) *signalChunk {
-	r := &signalChunk{by: policy.Principal("detector/" + source), verdicts: make([]policy.Verdict, n), done: make(chan struct{})}
+	r := &signalChunk{by: record.Principal("detector/" + source), verdicts: make([]record.Verdict, n), done: make(chan struct{})}
 	for i := range n {
 		r.signals = append(r.signals, signal(source, itoa(i), 1, "198.51.100.1/32"))
 	}
@@ -211,7 +212,7 @@ func TestBusyDetectorYieldsAfterOneBatch(t *testing.T) {
 		}
 		judged += x.runBatch()
 	}
-	if judged != 2*maxChunkSignals+1 || slices.ContainsFunc(slices.Concat(first.verdicts, second.verdicts), func(v policy.Verdict) bool { return v.Kind != policy.Refused }) {
+	if judged != 2*maxChunkSignals+1 || slices.ContainsFunc(slices.Concat(first.verdicts, second.verdicts), func(v record.Verdict) bool { return v.Kind != record.Refused }) {
 		t.Errorf("%d signals were decided, want %d, with all of the busy detector's Refused", judged, 2*maxChunkSignals+1)
 	}
 	if _, waiting := x.queue.length(); waiting != 0 {
@@ -248,7 +249,7 @@ func TestStoppingQueueKeepsVerdictsOfDecidedSignals(t *testing.T) {
 	default:
 		t.Fatal("the chunk is not done after the queue stopped, want it done")
 	}
-	if before, after := r.verdicts[judged-1].Kind, r.verdicts[judged].Kind; r.err != nil || before != policy.Refused || after != policy.Retry {
+	if before, after := r.verdicts[judged-1].Kind, r.verdicts[judged].Kind; r.err != nil || before != record.Refused || after != record.Retry {
 		t.Errorf("error = %v, last decided verdict = %v, next verdict = %v; want nil, Refused and Retry", r.err, before, after)
 	}
 }

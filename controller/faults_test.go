@@ -17,10 +17,10 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/internal/testing/faketime"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // hungDisk is a store whose writes block, once hangs is set, until released is closed.
@@ -259,10 +259,10 @@ func TestSignalGetsRetryWhenLeaderLosesQuorum(t *testing.T) {
 		l.write(apply("a"))
 		cl.isolate(l)
 		s := signal("fnm", "x", 1, "203.0.113.9/32")
-		if v := l.report(s)[0]; v.Kind != policy.Retry || v.Reason.Code != reason.LeaderLost || v.RetryAfter <= 0 {
+		if v := l.report(s)[0]; v.Kind != record.Retry || v.Reason.Code != reason.LeaderLost || v.RetryAfter <= 0 {
 			t.Errorf("verdict = %+v, want Retry with reason LeaderLost and a positive RetryAfter", v)
 		}
-		if v := cl.leader(l).report(s)[0]; v.Kind != policy.Mitigated {
+		if v := cl.leader(l).report(s)[0]; v.Kind != record.Mitigated {
 			t.Errorf("resent to the new leader: verdict = %+v, want Mitigated", v)
 		}
 	})

@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 const (
@@ -77,7 +77,7 @@ func (f *freshness) leaderCommit(now wanted.Instant) (p commitPoint, fresh bool)
 }
 
 // hasQuorum reports whether this leader is in contact with a majority of the voters.
-func (f *freshness) hasQuorum(voters []policy.Voter, now wanted.Instant) bool {
+func (f *freshness) hasQuorum(voters []record.Voter, now wanted.Instant) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	count := 0

@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/internal/testing/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // slowLog is a log store that takes 5 ms for each write, so that catching up takes time.
@@ -37,7 +38,7 @@ func TestCatchUpAdvertisesOnlyTheFinalState(t *testing.T) {
 				if role == "follower" {
 					away = cl.others(away)[0]
 				}
-				reaches := func(index policy.Index) {
+				reaches := func(index record.Index) {
 					cl.wait("the speaker to reach the revision", func() bool { set, _ := away.speaker.get(); return set.Revision >= uint64(index) })
 				}
 				reaches(first)
@@ -68,7 +69,7 @@ func TestCatchUpAdvertisesOnlyTheFinalState(t *testing.T) {
 // been delayed by a pause or partition do not count as current contact with the cluster.
 func TestDelayedMessagesDoNotCountAsClusterContact(t *testing.T) {
 	var f freshness
-	voters := []policy.Voter{{Name: "n1", Leads: true}, {Name: "n2"}, {Name: "n3"}}
+	voters := []record.Voter{{Name: "n1", Leads: true}, {Name: "n2"}, {Name: "n3"}}
 	// The two rounds are far more than maxSilence apart, so each begins after a silence.
 	for _, now := range []wanted.Instant{10 * maxSilence, 20 * maxSilence} {
 		// As a follower, the node trusts the leader only after requestsUntilFresh requests with a

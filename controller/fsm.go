@@ -15,6 +15,7 @@ import (
 
 	"github.com/tidegate/tidegate/controller/internal/codec"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // fsm is the raft state machine. It decodes each entry, applies it to the State and publishes the
@@ -62,7 +63,7 @@ func (f *fsm) apply(l *logEntry) applyResult {
 		return applyResult{err: err}
 	}
 	s := f.state.Load()
-	if policy.Index(l.Index) <= s.Index() {
+	if record.Index(l.Index) <= s.Index() {
 		// The entry was already applied from the local log at startup (see restoreFromDisk).
 		return applyResult{state: s}
 	}
@@ -122,7 +123,7 @@ func (f *fsm) nextState(s *policy.State, l *logEntry) (next *policy.State, confl
 	}
 	b := policy.NewBatch(s)
 	for i, it := range env.Items {
-		if s, err = b.Apply(policyEntryForItem(it, s, policy.Index(l.Index), env.At), it.Changes); err != nil {
+		if s, err = b.Apply(policyEntryForItem(it, s, record.Index(l.Index), env.At), it.Changes); err != nil {
 			return nil, false, fmt.Errorf("item %d of %d: %w", i+1, len(env.Items), err)
 		}
 		f.appliedBytes.Add(uint64(len(it.Raw)))
@@ -131,7 +132,7 @@ func (f *fsm) nextState(s *policy.State, l *logEntry) (next *policy.State, confl
 }
 
 // policyEntryForItem returns the policy.Entry for a log item that is applied to s.
-func policyEntryForItem(it codec.Item, s *policy.State, index policy.Index, at time.Time) policy.Entry {
+func policyEntryForItem(it codec.Item, s *policy.State, index record.Index, at time.Time) policy.Entry {
 	return policy.Entry{
 		Index: index, At: maxTime(at, s.At()), By: it.By, Reason: it.Reason, RequestID: it.RequestID, Digest: sha256.Sum256(it.Raw), Precomputed: it.Precomputed,
 	}

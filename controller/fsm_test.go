@@ -19,6 +19,7 @@ import (
 	"github.com/tidegate/tidegate/internal/testing/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/record"
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
@@ -33,7 +34,7 @@ func testFSM(t testing.TB) *fsm {
 
 // mustPack encodes changes as a log entry with the time at. base is the index of the State on which
 // they were decided.
-func (f *fsm) mustPack(t testing.TB, base policy.Index, at time.Time, changes ...policy.Change) []byte {
+func (f *fsm) mustPack(t testing.TB, base record.Index, at time.Time, changes ...policy.Change) []byte {
 	t.Helper()
 	it, err := codec.PackItem(codec.Item{By: operator, Reason: "test", Changes: changes})
 	if err != nil {
@@ -165,10 +166,10 @@ func TestWriteIsRetriedAfterLogConflict(t *testing.T) {
 }
 
 // invalidEntries returns, by name, functions that build log entries that the FSM cannot apply.
-func invalidEntries(t *testing.T) map[string]func(base policy.Index) []byte {
+func invalidEntries(t *testing.T) map[string]func(base record.Index) []byte {
 	t.Helper()
-	envelope := func(change func(*raftv1.Envelope)) func(policy.Index) []byte {
-		return func(base policy.Index) []byte {
+	envelope := func(change func(*raftv1.Envelope)) func(record.Index) []byte {
+		return func(base record.Index) []byte {
 			e := &raftv1.Envelope{
 				Type: 1, Level: 1, Base: uint64(base), Compression: 1,
 				Body: []byte{10, 4, 34, 2, 50, 0}, // one item with one PutLease
@@ -181,9 +182,9 @@ func invalidEntries(t *testing.T) map[string]func(base policy.Index) []byte {
 			return b
 		}
 	}
-	return map[string]func(policy.Index) []byte{
-		"garbage":                func(policy.Index) []byte { return []byte("poison") },
-		"empty":                  func(policy.Index) []byte { return nil },
+	return map[string]func(record.Index) []byte{
+		"garbage":                func(record.Index) []byte { return []byte("poison") },
+		"empty":                  func(record.Index) []byte { return nil },
 		"unknown type":           envelope(func(e *raftv1.Envelope) { e.Type = 99 }),
 		"later level":            envelope(func(e *raftv1.Envelope) { e.Level = LevelMax + 1 }),
 		"no level":               envelope(func(e *raftv1.Envelope) { e.Level = 0 }),
@@ -194,7 +195,7 @@ func invalidEntries(t *testing.T) map[string]func(base policy.Index) []byte {
 		"unknown change": envelope(func(e *raftv1.Envelope) {
 			e.Body = []byte{10, 5, 34, 3, 0xfa, 0x01, 0} // field 31 of Change
 		}),
-		"unknown field of the envelope": func(base policy.Index) []byte {
+		"unknown field of the envelope": func(base record.Index) []byte {
 			b := envelope(func(*raftv1.Envelope) {})(base)
 			return protowire.AppendVarint(protowire.AppendTag(b, 77, protowire.VarintType), 1)
 		},
@@ -315,7 +316,7 @@ func TestSnapshotRestoresStateAndDetectsCorruption(t *testing.T) {
 	for i := range 20 {
 		d := decide.Decide(s, start("203.0.113."+itoa(100+i)+"/32", "").Request, policy.Entry{Index: s.Index() + 1, At: at, By: operator})
 		f.Apply(&raft.Log{Index: uint64(2 + i), Data: f.mustPack(t, s.Index(), at, append(d.Changes, &policy.PutLease{},
-			&policy.PutAttack{Attack: policy.Attack{Source: "fnm", AttackID: itoa(i), Seq: 3}},
+			&policy.PutAttack{Attack: record.Attack{Source: "fnm", AttackID: itoa(i), Seq: 3}},
 			&policy.PutResult{Result: policy.Result{RequestID: policy.RequestID(itoa(i)), Verdict: d.Verdict}})...)})
 		s = f.state.Load()
 	}

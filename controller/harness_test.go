@@ -19,6 +19,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // fakeSpeaker records the latest Set and the number of Set calls.
@@ -261,7 +262,7 @@ func (cl *cluster) others(n *node) []*node {
 func (cl *cluster) waitForSync() {
 	cl.t.Helper()
 	cl.wait("all nodes to reach the same index", func() bool {
-		var newest policy.Index
+		var newest record.Index
 		for _, n := range cl.nodes {
 			if n.c != nil {
 				newest = max(newest, n.c.State().Index())
@@ -295,7 +296,7 @@ func baseDocuments() []inventory.Document {
 	}
 }
 
-const operator policy.Principal = "operator/alice"
+const operator record.Principal = "operator/alice"
 
 // apply returns a command that applies baseDocuments. id is the request ID, by which the leader
 // recognizes a retry; it may be empty.
@@ -328,16 +329,16 @@ func (n *node) write(cmd Command) Outcome {
 	if err != nil {
 		n.t.Fatalf("cannot write on %s: %v", n.id, err)
 	}
-	if out.Decision.Verdict.Kind == policy.Refused {
+	if out.Decision.Verdict.Kind == record.Refused {
 		n.t.Fatalf("Write was refused with %v %v, want it accepted", out.Decision.Verdict.Reason, out.Decision.Violations)
 	}
 	return out
 }
 
 // report sends signals of one detector to n in a single call, and returns a verdict for each.
-func (n *node) report(sigs ...attack.Signal) []policy.Verdict {
+func (n *node) report(sigs ...attack.Signal) []record.Verdict {
 	n.t.Helper()
-	vs, err := n.c.Report(context.Background(), policy.Principal("detector/"+sigs[0].Source), sigs)
+	vs, err := n.c.Report(context.Background(), record.Principal("detector/"+sigs[0].Source), sigs)
 	if err != nil {
 		n.t.Fatalf("cannot report to %s: %v", n.id, err)
 	}

@@ -11,13 +11,14 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // leaderKiller is a cluster whose leader is repeatedly killed during writes.
 type leaderKiller struct {
 	*cluster
 	t       *testing.T
-	acked   map[policy.RequestID]policy.MitigationID
+	acked   map[policy.RequestID]record.MitigationID
 	n       int // writes tried
 	unknown int // writes with an unknown outcome
 	ended   int
@@ -48,7 +49,7 @@ func (k *leaderKiller) recordResult(r writeResult) {
 	switch {
 	case r.err != nil:
 		k.unknown++
-	case r.out.Decision.Verdict.Kind != policy.Mitigated:
+	case r.out.Decision.Verdict.Kind != record.Mitigated:
 		k.t.Fatalf("write %s: verdict = %+v, want Mitigated", r.id, r.out.Decision.Verdict)
 	default:
 		k.acked[r.id] = r.out.Decision.Mitigations[0].ID
@@ -184,7 +185,7 @@ func (k *leaderKiller) check() {
 // killLeaders kills the leader of a three-node cluster the given number of times, using the named
 // timing profile.
 func killLeaders(t *testing.T, profile string, kills int) *leaderKiller {
-	k := &leaderKiller{acked: make(map[policy.RequestID]policy.MitigationID)}
+	k := &leaderKiller{acked: make(map[policy.RequestID]record.MitigationID)}
 	faketime.Test(t, func(t *testing.T) {
 		timing, ok := TimingProfile(profile)
 		if !ok {

@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/links"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestLargeLinkReportFitsSmallLogEntry checks that a daily report in which 50,000 links have no
@@ -48,7 +49,7 @@ func TestLargeLinkReportFitsSmallLogEntry(t *testing.T) {
 		began := time.Now()
 		d := decide.Decide(s, &decide.ReportLinksRequest{Report: links.Report{Day: links.DayOf(now) - 1, Over: true, Unknown: all}}, e)
 		decided := time.Now()
-		if d.Verdict.Kind != policy.Merged {
+		if d.Verdict.Kind != record.Merged {
 			t.Fatalf("verdict = %+v, want Merged", d.Verdict)
 		}
 		b, err := codec.PackItem(codec.Item{By: e.By, Changes: d.Changes})

@@ -7,10 +7,10 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/testing/faketime"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestThousandSimultaneousAttacksAreMitigated checks that the leader mitigates all of 1,000 attacks
@@ -34,7 +34,7 @@ func TestThousandSimultaneousAttacksAreMitigated(t *testing.T) {
 			sigs = append(sigs, signal("flood", itoa(i), 1, fmt.Sprintf("10.0.%d.%d/32", host>>8, host&255)))
 		}
 		for i, v := range l.report(sigs...) {
-			if v.Kind != policy.Mitigated && v.Kind != policy.Merged {
+			if v.Kind != record.Mitigated && v.Kind != record.Merged {
 				t.Fatalf("attack %d: got %s (%s), want Mitigated or Merged", i, v.Reason.Code, v.Reason.Text)
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 const (
@@ -220,20 +221,20 @@ func (w *trackingTransport) recordAppendSuccess(id raft.ServerID, req *raft.Appe
 
 // voters returns the voting members of the raft configuration. Their fields Leads and Answers are
 // meaningful only if this node is the leader.
-func (c *Controller) voters() []policy.Voter {
+func (c *Controller) voters() []record.Voter {
 	r := c.runtime.Load()
 	if r == nil {
 		return nil
 	}
 	now := c.deps.Elapsed()
-	var out []policy.Voter
+	var out []record.Voter
 	for _, s := range r.raft.GetConfiguration().Configuration().Servers {
 		if s.Suffrage != raft.Voter {
 			continue
 		}
 		self := string(s.ID) == c.cfg.NodeID
 		last := r.transport.followerProgress(s.ID).at
-		out = append(out, policy.Voter{Name: string(s.ID), Leads: self, Answers: self || last != 0 && time.Duration(now-last) <= contactTimeout})
+		out = append(out, record.Voter{Name: string(s.ID), Leads: self, Answers: self || last != 0 && time.Duration(now-last) <= contactTimeout})
 	}
 	return out
 }

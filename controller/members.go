@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // Members returns the members of the cluster from the State, or the configured members if the State
@@ -100,7 +101,7 @@ func isMember(s *policy.State, name string) bool {
 // membersToRecord returns the members that the leader must write to the State. If the State has
 // none yet, these are the servers of the raft configuration, with their configured API addresses.
 // Otherwise it returns the result of selfIfAddressChanged.
-func (c *Controller) membersToRecord() []policy.Member {
+func (c *Controller) membersToRecord() []record.Member {
 	r := c.runtime.Load()
 	if r == nil {
 		return nil
@@ -108,10 +109,10 @@ func (c *Controller) membersToRecord() []policy.Member {
 	if c.State().MemberCount() > 0 {
 		return c.selfIfAddressChanged()
 	}
-	var out []policy.Member
+	var out []record.Member
 	for _, s := range r.raft.GetConfiguration().Configuration().Servers {
 		m, _ := c.memberNamed(string(s.ID))
-		out = append(out, policy.Member{Name: string(s.ID), RaftAddress: string(s.Address), APIAddress: m.APIAddress})
+		out = append(out, record.Member{Name: string(s.ID), RaftAddress: string(s.Address), APIAddress: m.APIAddress})
 	}
 	return out
 }
@@ -119,12 +120,12 @@ func (c *Controller) membersToRecord() []policy.Member {
 // selfIfAddressChanged returns this node with its configured addresses if it is the only member and
 // the State has different addresses for it. Otherwise it returns nil. A single node can thus change
 // from an address that others cannot reach to one that lets a second node join.
-func (c *Controller) selfIfAddressChanged() []policy.Member {
-	m := policy.Member{Name: c.self.ID, RaftAddress: c.self.RaftAddress, APIAddress: c.self.APIAddress}
+func (c *Controller) selfIfAddressChanged() []record.Member {
+	m := record.Member{Name: c.self.ID, RaftAddress: c.self.RaftAddress, APIAddress: c.self.APIAddress}
 	if !c.State().Moved(m) {
 		return nil
 	}
-	return []policy.Member{m}
+	return []record.Member{m}
 }
 
 // removalMessage describes when, why and by whom this node was removed from the cluster. It returns

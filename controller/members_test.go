@@ -14,9 +14,10 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
-const admin policy.Principal = "admin/root"
+const admin record.Principal = "admin/root"
 
 // startJoiningNode starts a new node that waits to be added to the cluster.
 func (cl *cluster) startJoiningNode(id string) *node {
@@ -35,7 +36,7 @@ func adminCommand(id policy.RequestID, r decide.Request) Command {
 }
 
 func joinRequest(id string) *decide.JoinRequest {
-	return &decide.JoinRequest{Member: policy.Member{Name: id, RaftAddress: "raft-" + id, APIAddress: "api-" + id}}
+	return &decide.JoinRequest{Member: record.Member{Name: id, RaftAddress: "raft-" + id, APIAddress: "api-" + id}}
 }
 
 // raftMembers returns the sorted members of n's raft configuration, with non-voters in parentheses.

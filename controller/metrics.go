@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // maxSourceLabels limits the number of sources that get their own time series. Further sources
@@ -28,7 +29,7 @@ type metrics struct {
 	elections  prometheus.Counter
 
 	mu      sync.Mutex // guards sources
-	sources map[policy.Principal]bool
+	sources map[record.Principal]bool
 }
 
 func newMetrics() *metrics {
@@ -53,7 +54,7 @@ func newMetrics() *metrics {
 		elections: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "tidegate_elections_total", Help: "Raft terms in which this node became the leader.",
 		}),
-		sources: make(map[policy.Principal]bool),
+		sources: make(map[record.Principal]bool),
 	}
 }
 
@@ -126,7 +127,7 @@ func (m *metrics) register(r prometheus.Registerer, c *Controller) error {
 }
 
 // tokenExpiryCollector exports the expiry time of each token that is not revoked. There are at most
-// policy.MaxTokens.
+// record.MaxTokens.
 type tokenExpiryCollector struct {
 	state func() *policy.State
 	desc  *prometheus.Desc
@@ -168,32 +169,32 @@ func (m *metrics) countBatch(b *batch) {
 
 // countVerdict counts one verdict. The label cardinality is bounded, because verdict kinds and
 // reason codes are constants.
-func (m *metrics) countVerdict(v policy.Verdict) {
+func (m *metrics) countVerdict(v record.Verdict) {
 	m.verdicts.WithLabelValues(verdictName(v.Kind), string(v.Reason.Code)).Inc()
 }
 
-func verdictName(k policy.VerdictKind) string {
+func verdictName(k record.VerdictKind) string {
 	switch k {
-	case policy.Mitigated:
+	case record.Mitigated:
 		return "mitigated"
-	case policy.Merged:
+	case record.Merged:
 		return "merged"
-	case policy.Observed:
+	case record.Observed:
 		return "observed"
-	case policy.Ended:
+	case record.Ended:
 		return "ended"
-	case policy.Refused:
+	case record.Refused:
 		return "refused"
-	case policy.Retry:
+	case record.Retry:
 		return "retry"
-	case policy.AwaitsApproval:
+	case record.AwaitsApproval:
 		return "pending"
 	default:
 		return "unknown"
 	}
 }
 
-func (m *metrics) countShedSignals(from policy.Principal, n int) {
+func (m *metrics) countShedSignals(from record.Principal, n int) {
 	m.mu.Lock()
 	if !m.sources[from] {
 		if len(m.sources) < maxSourceLabels {

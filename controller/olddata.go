@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/controller/internal/codec"
 	"github.com/tidegate/tidegate/controller/internal/logstore"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // ReadOldData reads as much of a stopped node's data as it can, for a restore. The error describes
@@ -55,7 +56,7 @@ func readOldData(stores Stores) (OldData, error) {
 	old := OldData{State: s, Index: s.Index()}
 	from, errFrom := storedNumber(stores.Stable, restoredFromKey)
 	if from > 0 {
-		old.Index = policy.Index(from - 1)
+		old.Index = record.Index(from - 1)
 	}
 	return old, errors.Join(err, errFrom)
 }

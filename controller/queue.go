@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 const (
@@ -53,10 +53,10 @@ func (w *queuedWrite) finish(out Outcome, err error) {
 // signalChunk is a part of one Report call: some signals from one source, and their verdicts.
 type signalChunk struct {
 	workClaim
-	by      policy.Principal
+	by      record.Principal
 	signals []attack.Signal
 	// verdicts is parallel to signals. The decider writes to it until done is closed.
-	verdicts []policy.Verdict
+	verdicts []record.Verdict
 	next     int // index of the first undecided signal
 	// hadTurn is true if the chunk has used up its source's turn: it came first in the previous
 	// batch, and some of its signals were decided.
@@ -74,7 +74,7 @@ func (r *signalChunk) finish(err error) {
 // signals are recognised, so this is safe even if they were already committed.
 func (r *signalChunk) finishWithRetry() {
 	for i := r.next; i < len(r.verdicts); i++ {
-		r.verdicts[i] = policy.Verdict{Kind: policy.Retry, RetryAfter: time.Second, Reason: reason.Reason{
+		r.verdicts[i] = record.Verdict{Kind: record.Retry, RetryAfter: time.Second, Reason: reason.Reason{
 			Code: reason.LeaderLost, Text: "the leader changed while the signal was being evaluated: send it again",
 		}}
 	}
@@ -84,8 +84,8 @@ func (r *signalChunk) finishWithRetry() {
 // fairQueue holds one queue per source and serves them round-robin, so that a flooding source
 // delays each other source by only one turn.
 type fairQueue[T any] struct {
-	bySource map[policy.Principal]*sourceQueue[T]
-	order    []policy.Principal // sources with work; the first is next
+	bySource map[record.Principal]*sourceQueue[T]
+	order    []record.Principal // sources with work; the first is next
 	weight   int
 }
 
@@ -98,7 +98,7 @@ type sourceQueue[T any] struct {
 
 // push appends the item w to the queue of its source. It returns false if the source's total size
 // would exceed limit, or the number of sources would exceed maxSources.
-func (l *fairQueue[T]) push(from policy.Principal, w T, size, limit int) bool {
+func (l *fairQueue[T]) push(from record.Principal, w T, size, limit int) bool {
 	ln := l.bySource[from]
 	if ln == nil {
 		if len(l.bySource) >= maxSources || size > limit {
@@ -106,7 +106,7 @@ func (l *fairQueue[T]) push(from policy.Principal, w T, size, limit int) bool {
 		}
 		ln = &sourceQueue[T]{}
 		if l.bySource == nil {
-			l.bySource = make(map[policy.Principal]*sourceQueue[T])
+			l.bySource = make(map[record.Principal]*sourceQueue[T])
 		}
 		l.bySource[from] = ln
 		l.order = append(l.order, from)
@@ -143,7 +143,7 @@ func (l *fairQueue[T]) pop() (w T, ok bool) {
 
 // putBack returns w to the front of its source's queue, ignoring the limits. All other sources get
 // their turn before it.
-func (l *fairQueue[T]) putBack(from policy.Principal, w T, size int) {
+func (l *fairQueue[T]) putBack(from record.Principal, w T, size int) {
 	ln := l.bySource[from]
 	if ln == nil {
 		ln = &sourceQueue[T]{}
@@ -152,7 +152,7 @@ func (l *fairQueue[T]) putBack(from policy.Principal, w T, size int) {
 	ln.work, ln.sizes = slices.Insert(ln.work, 0, w), slices.Insert(ln.sizes, 0, size)
 	ln.weight += size
 	l.weight += size
-	l.order = append(slices.DeleteFunc(l.order, func(p policy.Principal) bool { return p == from }), from)
+	l.order = append(slices.DeleteFunc(l.order, func(p record.Principal) bool { return p == from }), from)
 }
 
 // queue holds the writes and signals that are waiting for the decider. It accepts work only while

@@ -5,9 +5,9 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/internal/testing/faketime"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestFairQueueAlternatesBetweenSources checks that fairQueue alternates between sources, so that a
@@ -47,13 +47,13 @@ func TestOverloadDefersOnlyBusySourceSignals(t *testing.T) {
 			sigs = append(sigs, signal("flood", itoa(i), 1, "198.51.100.1/32"))
 		}
 		type answer struct {
-			vs  []policy.Verdict
+			vs  []record.Verdict
 			err error
 		}
 		ask := func(ctx context.Context, s []attack.Signal) <-chan answer {
 			ch := make(chan answer, 1)
 			go func() {
-				vs, err := l.c.Report(ctx, policy.Principal("detector/"+s[0].Source), s)
+				vs, err := l.c.Report(ctx, record.Principal("detector/"+s[0].Source), s)
 				ch <- answer{vs, err}
 			}()
 			return ch
@@ -64,7 +64,7 @@ func TestOverloadDefersOnlyBusySourceSignals(t *testing.T) {
 		}
 		shed := 0
 		for i, v := range a.vs {
-			if v.Kind == policy.Retry {
+			if v.Kind == record.Retry {
 				shed++
 				if v.RetryAfter <= 0 || v.Reason.Code != reason.Overload {
 					t.Fatalf("signal %d: verdict = %+v, want reason Overload and a positive RetryAfter", i, v)
@@ -79,7 +79,7 @@ func TestOverloadDefersOnlyBusySourceSignals(t *testing.T) {
 		// Flood again, and report from another source at the same time.
 		flood := ask(t.Context(), sigs)
 		other := <-ask(t.Context(), []attack.Signal{signal("quiet", "x", 1, "203.0.113.9/32")})
-		if other.err != nil || other.vs[0].Kind != policy.Mitigated {
+		if other.err != nil || other.vs[0].Kind != record.Mitigated {
 			t.Errorf("the other source got %+v, want Mitigated and no error", other)
 		}
 		<-flood

@@ -7,6 +7,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // setRetryDelay is how long the reconciler waits before it retries after Speaker.Set fails.
@@ -46,7 +47,7 @@ type reconciler struct {
 
 	// The fields below are used only by the reconciler's goroutine. The field last is nil before
 	// the first Set.
-	deadlines map[policy.MitigationID]mitigationDeadline
+	deadlines map[record.MitigationID]mitigationDeadline
 	last      *policy.Wanted
 	// lastLogged is the State of the last call to logFreezeAndQuarantines. It is nil before the
 	// first call.
@@ -169,7 +170,7 @@ func (r *reconciler) desiredSet(s *policy.State, last syncPoint) (wanted.Set, wa
 		// entry was applied, however long ago that was.
 		now, e = last.at, last.elapsed
 	}
-	input.Deadline = func(m *policy.Mitigation) wanted.Instant { return r.deadlineFor(m, now, e) }
+	input.Deadline = func(m *record.Mitigation) wanted.Instant { return r.deadlineFor(m, now, e) }
 	r.last = s.Wanted(input)
 	if r.isSelfRemoved(s) || isForeignState(r.fsm.stopReason()) {
 		set := r.last.Set
@@ -193,7 +194,7 @@ func (r *reconciler) isSelfRemoved(s *policy.State) bool {
 // deadlineFor returns the monotonic clock reading at which the rules of the mitigation must be
 // withdrawn. The arguments now and e are simultaneous readings of the log time and the monotonic
 // clock. The result is cached until m.Expires changes.
-func (r *reconciler) deadlineFor(m *policy.Mitigation, now time.Time, e wanted.Instant) wanted.Instant {
+func (r *reconciler) deadlineFor(m *record.Mitigation, now time.Time, e wanted.Instant) wanted.Instant {
 	if d, ok := r.deadlines[m.ID]; ok && d.expires.Equal(m.Expires) {
 		return d.notAfter
 	}

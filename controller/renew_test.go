@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/internal/testing/faketime"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestMitigationLastsFullLifetimeAfterLastReport checks that a mitigation stays active for one full
@@ -56,11 +56,11 @@ func TestMitigationLastsFullLifetimeAfterLastReport(t *testing.T) {
 					}
 				}
 				wait(last + m.Lifetime - time.Second)
-				if now, _ := l.c.State().Mitigation(id); now.Phase != policy.Active {
+				if now, _ := l.c.State().Mitigation(id); now.Phase != record.Active {
 					t.Errorf("the mitigation ended (%s) %s after the last report, want it active for the lifetime of %s", now.End, now.EndedAt.Sub(m.Created)-last, m.Lifetime)
 				}
 				wait(last + m.Lifetime + 2*time.Second)
-				if now, _ := l.c.State().Mitigation(id); now.End != policy.EndExpired {
+				if now, _ := l.c.State().Mitigation(id); now.End != record.EndExpired {
 					t.Errorf("a lifetime after the last report: phase = %+v, want the mitigation expired", now.Phase)
 				}
 				if renewals > row.entries {

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // Each node restores the backup together with what its own old data shows, so the restored States
@@ -88,7 +89,7 @@ func (c *Controller) Restore(b *Backup, opts RestoreOptions) (Restored, error) {
 	// The position makes the term unique, because raft takes snapshots with the same index and term
 	// to be equal. The backup's index puts it above the terms of a node that was not restored.
 	position := slices.IndexFunc(members, func(m Member) bool { return m.ID == c.self.ID })
-	term := uint64(b.State.Index()+opts.Old.Index+1)*policy.MaxMembers + uint64(len(members)-1-position)
+	term := uint64(b.State.Index()+opts.Old.Index+1)*record.MaxMembers + uint64(len(members)-1-position)
 	// The snapshot store needs a transport only to encode the members' addresses.
 	_, t := raft.NewInmemTransport(raft.ServerAddress(c.self.RaftAddress))
 	defer func() { _ = t.Close() }() // An in-memory transport holds no resources.

@@ -9,6 +9,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -29,7 +30,7 @@ type OldData struct {
 	State *policy.State // nil if there is none
 	// Index is that of the last entry that a leader wrote. It differs from the index of the State if
 	// that comes from an unconfirmed restore.
-	Index policy.Index
+	Index record.Index
 }
 
 // since returns the old State, or nil if there is none or it is older than the backup.
@@ -88,7 +89,7 @@ func restoredState(b *Backup, old OldData, members []Member, now time.Time) (*po
 	}
 	e.Reason = "addresses that were protected after the restored backup"
 	d := decide.Decide(s, &request, e)
-	if d.Verdict.Kind != policy.Mitigated {
+	if d.Verdict.Kind != record.Mitigated {
 		return nil, kept, fmt.Errorf("cannot keep %s protected: %s", space.List(kept.Protected), d.Verdict.Reason.Text)
 	}
 	s, err = s.Apply(e, d.Changes)
@@ -111,8 +112,8 @@ func withUnusedIDs(s, old *policy.State, now time.Time) (*policy.State, error) {
 	return policy.Restore(func(yield func(policy.Record, error) bool) {
 		for r := range s.Records() {
 			if meta, ok := r.(*policy.MetaRecord); ok {
-				meta.NextID = max(meta.NextID+policy.MitigationID(gap), used.NextID)
-				meta.NextOrder = max(meta.NextOrder+policy.ApprovalID(gap), used.NextOrder)
+				meta.NextID = max(meta.NextID+record.MitigationID(gap), used.NextID)
+				meta.NextOrder = max(meta.NextOrder+record.ApprovalID(gap), used.NextOrder)
 			}
 			if !yield(r, nil) {
 				return
@@ -129,7 +130,7 @@ func memberChanges(s *policy.State, members []Member) []policy.Change {
 	}
 	var changes []policy.Change
 	for _, m := range members {
-		changes = append(changes, &policy.PutMember{Member: policy.Member{Name: m.ID, RaftAddress: m.RaftAddress, APIAddress: m.APIAddress}})
+		changes = append(changes, &policy.PutMember{Member: record.Member{Name: m.ID, RaftAddress: m.RaftAddress, APIAddress: m.APIAddress}})
 	}
 	for m := range s.Members() {
 		if !slices.ContainsFunc(members, func(o Member) bool { return o.ID == m.Name }) {
@@ -155,7 +156,7 @@ func missingRevocations(s, newer *policy.State) []policy.Change {
 		}
 	}
 	// A revoked token is forgotten after a while, and its name can be used again.
-	mayBeForgotten := newer.At().Sub(s.At()) >= policy.TokenMemory
+	mayBeForgotten := newer.At().Sub(s.At()) >= record.TokenMemory
 	for t := range s.Tokens() {
 		later, known := newer.Token(t.Name)
 		isRevoked := !later.Revoked.IsZero() && later.Hash == t.Hash || later.Created.After(t.Created) || !known && mayBeForgotten

@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // backup returns a backup of the leader's State.
@@ -82,7 +83,7 @@ func TestRestoreKeepsWhatOnlyOneNodeShows(t *testing.T) {
 		l.write(start("203.0.113.9/32", ""))
 		l.write(start("203.0.113.20/32", ""))
 		for i, name := range []string{"revoked", "valid"} {
-			token := policy.Token{Name: name, Role: "viewer", Hash: [32]byte{byte(i + 1)}}
+			token := record.Token{Name: name, Role: "viewer", Hash: [32]byte{byte(i + 1)}}
 			l.write(adminCommand("", &decide.CreateTokenRequest{Token: token, Lifetime: time.Hour}))
 		}
 		b := cl.backup()
@@ -151,8 +152,8 @@ func TestRestoreNeverReusesIDs(t *testing.T) {
 				n := cl.leader()
 				n.write(apply("a"))
 				b := cl.backup()
-				var lastID policy.MitigationID
-				var lastIndex policy.Index
+				var lastID record.MitigationID
+				var lastIndex record.Index
 				for round := range 3 {
 					out := cl.leader().write(start("203.0.113.9/32", ""))
 					id := out.Decision.Mitigations[0].ID

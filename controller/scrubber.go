@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/schedule"
 )
 
@@ -15,14 +15,14 @@ const ratesFreshness = 5 * time.Second
 // scrubberReport holds this node's latest scrubber measurements, with times in log time. It is not
 // replicated.
 type scrubberReport struct {
-	checks []policy.ScrubberCheck
-	rates  []policy.DiversionRate
+	checks []record.ScrubberCheck
+	rates  []record.DiversionRate
 	at     time.Time
 }
 
 // ReportScrubbers replaces the latest health check results and diversion rates. The times in checks
 // are on this node's wall clock. The leader acts on the data within a second.
-func (c *Controller) ReportScrubbers(checks []policy.ScrubberCheck, rates []policy.DiversionRate) {
+func (c *Controller) ReportScrubbers(checks []record.ScrubberCheck, rates []record.DiversionRate) {
 	wall, now := c.deps.Now(), c.logTime()
 	r := &scrubberReport{checks: slices.Clone(checks), rates: rates, at: now}
 	for i, check := range checks {
@@ -53,10 +53,10 @@ func (b *batch) replayDivertedSignals() {
 		return
 	}
 	for was := range b.base.Diversions() {
-		if now, ok := b.state.Mitigation(was.ID); !ok || was.Phase != policy.Active || now.End != policy.EndNothingLeft {
+		if now, ok := b.state.Mitigation(was.ID); !ok || was.Phase != record.Active || now.End != record.EndNothingLeft {
 			continue
 		}
-		for _, c := range was.AllCauses(b.base) {
+		for _, c := range b.base.AllCauses(was) {
 			k := schedule.AttackKey{Source: c.Source, AttackID: c.AttackID}
 			if _, judged := b.batchCache.Get(k); judged {
 				continue

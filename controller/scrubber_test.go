@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/internal/testing/faketime"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 const healthURL = "tcp://192.0.2.50:443"
@@ -19,10 +19,10 @@ const healthURL = "tcp://192.0.2.50:443"
 // reportHealthChecks reports a health check of the scrubber dc1 once per second for the given
 // duration. An empty problem means success.
 func (n *node) reportHealthChecks(problem string, lasts time.Duration) {
-	check := policy.ScrubberCheck{Name: "dc1", URL: healthURL, Problem: problem, Since: n.c.deps.Now()}
+	check := record.ScrubberCheck{Name: "dc1", URL: healthURL, Problem: problem, Since: n.c.deps.Now()}
 	for range lasts / time.Second {
 		check.At, check.Count = n.c.deps.Now(), check.Count+1
-		n.c.ReportScrubbers([]policy.ScrubberCheck{check}, nil)
+		n.c.ReportScrubbers([]record.ScrubberCheck{check}, nil)
 		time.Sleep(time.Second)
 	}
 }
@@ -48,7 +48,7 @@ func TestScrubberStateSurvivesLeaderChange(t *testing.T) {
 		l.useScrubber()
 		// expect checks that mitigation want is the customer's only active one and has the given
 		// action.
-		expect := func(n *node, want policy.MitigationID, action string) *policy.Mitigation {
+		expect := func(n *node, want record.MitigationID, action string) *record.Mitigation {
 			t.Helper()
 			m, ok := n.c.State().Mitigation(want)
 			if !ok || !m.Announced() || m.Action.String() != action || n.c.State().ActiveCountOf("uni") != 1 {
@@ -84,7 +84,7 @@ func TestScrubberStateSurvivesLeaderChange(t *testing.T) {
 		expect(l3, 3, "scrubber dc1")
 
 		// Without fresh health checks, the discard takes over again.
-		time.Sleep(policy.CheckFreshness + 2*time.Second) // the prober hangs
+		time.Sleep(record.CheckFreshness + 2*time.Second) // the prober hangs
 		expect(l3, 4, "discard")
 	})
 }
@@ -99,7 +99,7 @@ func TestScrubberFailureGivesUnlistedAttackItsOwnRule(t *testing.T) {
 		l := cl.leader()
 		l.useScrubber()
 		l.reportHealthChecks("", 2*time.Second)
-		for i := range policy.MaxCauses {
+		for i := range record.MaxCauses {
 			l.report(signal("fnm", strconv.Itoa(i), 1, "203.0.113.9/32"))
 		}
 		last := signal("fnm", "last", 1, "203.0.113.9/32")

@@ -6,6 +6,7 @@ import (
 
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/schedule"
 )
 
@@ -35,7 +36,7 @@ func TestMitigationRateIsLargestRecentAttack(t *testing.T) {
 			for _, r := range row.reports {
 				now = now.Add(r.after)
 				b := &batch{state: policy.NewState(), at: now, termCache: term, batchCache: schedule.NewCache()}
-				b.recordOngoingAttack(&attack.Signal{Source: "fnm", AttackID: r.attack, BitsPerSecond: r.gigabits * 1e9}, policy.Verdict{Kind: policy.Merged, Mitigation: 1})
+				b.recordOngoingAttack(&attack.Signal{Source: "fnm", AttackID: r.attack, BitsPerSecond: r.gigabits * 1e9}, record.Verdict{Kind: record.Merged, Mitigation: 1})
 				term.Merge(b.batchCache, now)
 			}
 			if got := 8 * float64(term.Reported[1].Rate) / 1e9; got != row.want {
@@ -53,7 +54,7 @@ func TestRenewalScansFindEveryDueMitigation(t *testing.T) {
 	const n, parts = 2 * schedule.LookupsPerScan, 3
 	s, m := manyMitigations(t, n).state.Load(), schedule.NewCache()
 	began := s.At()
-	change := func(edit func(*policy.Mitigation)) {
+	change := func(edit func(*record.Mitigation)) {
 		t.Helper()
 		var changes []policy.Change
 		for old := range s.Active() {
@@ -66,14 +67,14 @@ func TestRenewalScansFindEveryDueMitigation(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	change(func(mit *policy.Mitigation) {
-		mit.Origin, m.Reported[mit.ID] = policy.FromPolicy, schedule.LastReport{RenewalAt: began.Add(time.Minute)}
+	change(func(mit *record.Mitigation) {
+		mit.Origin, m.Reported[mit.ID] = record.FromPolicy, schedule.LastReport{RenewalAt: began.Add(time.Minute)}
 	})
 	renewed := func(after time.Duration) int { return len(m.RenewalRequest(s, began.Add(after)).IDs) }
 	if early, due := renewed(2*time.Minute), renewed(9*time.Minute); early != 0 || due != n {
 		t.Errorf("%d renewals before half of the lifetime and %d after it, want 0 and %d", early, due, n)
 	}
-	change(func(mit *policy.Mitigation) { mit.Expires = began.Add(3 * time.Minute) })
+	change(func(mit *record.Mitigation) { mit.Expires = began.Add(3 * time.Minute) })
 	if first := renewed(2 * time.Minute); first == 0 || first > schedule.LookupsPerScan {
 		t.Errorf("the first scan found %d of %d shortened mitigations, want 1 to %d", first, n, schedule.LookupsPerScan)
 	}

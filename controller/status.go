@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/schedule"
 )
 
@@ -20,8 +20,8 @@ type Status struct {
 	Leader       bool
 	Voter        bool
 	Nonvoters    []string // members that do not vote yet
-	AppliedIndex policy.Index
-	CommitIndex  policy.Index
+	AppliedIndex record.Index
+	CommitIndex  record.Index
 	// SinceLeaderContact is the time since the last contact with a leader. It is 0 on the leader,
 	// and negative if there has been no contact.
 	SinceLeaderContact time.Duration
@@ -90,8 +90,8 @@ func (c *Controller) Status() Status {
 	if r == nil {
 		return st
 	}
-	st.Term, st.CommitIndex = r.raft.CurrentTerm(), policy.Index(r.raft.CommitIndex())
-	st.AppliedIndex = max(st.AppliedIndex, policy.Index(r.raft.AppliedIndex()))
+	st.Term, st.CommitIndex = r.raft.CurrentTerm(), record.Index(r.raft.CommitIndex())
+	st.AppliedIndex = max(st.AppliedIndex, record.Index(r.raft.AppliedIndex()))
 	st.Leader = r.decider.term.Load() != 0
 	st.Behind = r.lagReason()
 	c.fillMembershipStatus(r.raft, &st)
@@ -133,7 +133,7 @@ func (c *Controller) leaseRemaining() time.Duration {
 // the rules of m. A node withdraws them when m expires or, if it is partitioned now, when its lease
 // ends. The result is the earlier of these times, plus the time for which routers retain the rules
 // of a terminated speaker (Config.Restart).
-func (c *Controller) GoneAtLatest(m *policy.Mitigation) time.Time {
+func (c *Controller) GoneAtLatest(m *record.Mitigation) time.Time {
 	return schedule.MinTime(m.Expires.Add(c.cfg.Restart), c.SilentAtLatest())
 }
 

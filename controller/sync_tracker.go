@@ -6,6 +6,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // syncTracker records when this process was last in sync with a live leader. The node derives its
@@ -13,7 +14,7 @@ import (
 type syncTracker struct {
 	elapsed        func() wanted.Instant
 	lease          time.Duration
-	isLatestCommit func(term uint64, index policy.Index) bool
+	isLatestCommit func(term uint64, index record.Index) bool
 	// wall reads the wall clock. Together with the fields boot and savedReading, it lets the log
 	// time resume after a restart.
 	wall func() time.Time
@@ -30,7 +31,7 @@ type syncTracker struct {
 // syncPoint describes the most recent time at which this node applied the newest entry of a live
 // leader.
 type syncPoint struct {
-	index      policy.Index // 0 if never in sync
+	index      record.Index // 0 if never in sync
 	at         time.Time    // log time at that point
 	elapsed    wanted.Instant
 	leaseUntil wanted.Instant

@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/schedule"
 )
 
@@ -46,8 +47,8 @@ func TestNewLeaderDoesNotRenewExpiredMitigation(t *testing.T) {
 			if set, sets := l.speaker.get(); sets == 0 || len(set.Routes) != 0 {
 				t.Errorf("9h after a 10m lifetime: %d rules announced after %d Sets, want 0 rules after at least 1 Set", len(set.Routes), sets)
 			}
-			if m, _ := l.c.State().Mitigation(1); m.End != policy.EndExpired {
-				t.Errorf("End = %q, want %q", m.End, policy.EndExpired)
+			if m, _ := l.c.State().Mitigation(1); m.End != record.EndExpired {
+				t.Errorf("End = %q, want %q", m.End, record.EndExpired)
 			}
 		})
 	})
@@ -87,11 +88,11 @@ func TestElectionDoesNotRenewMitigations(t *testing.T) {
 			l.report(signal("fnm", "kept", 1, "203.0.113.9/32"))
 			time.Sleep(2 * time.Second)
 		}
-		if m, _ := l.c.State().Mitigation(1); m.Phase != policy.Active {
+		if m, _ := l.c.State().Mitigation(1); m.Phase != record.Active {
 			t.Errorf("the mitigation that is still reported ended as %s, want it active", m.End)
 		}
 		m, _ := l.c.State().Mitigation(2)
-		if m.End != policy.EndExpired || m.EndedAt.Sub(m.Created) > m.Lifetime+time.Second {
+		if m.End != record.EndExpired || m.EndedAt.Sub(m.Created) > m.Lifetime+time.Second {
 			t.Errorf("the mitigation that was reported once ended as %q after %s, want it expired within 1s of its lifetime", m.End, m.EndedAt.Sub(m.Created))
 		}
 	})
@@ -115,12 +116,12 @@ func TestNewLeaderKeepsLogTimeDespiteClockSkew(t *testing.T) {
 				if d := n.c.State().At().Sub(before) - time.Since(at); d > 0 || d < -200*time.Millisecond {
 					t.Errorf("log time is %s off, want -200ms to 0", d)
 				}
-				if m, _ := n.c.State().Mitigation(1); m.Phase != policy.Active {
+				if m, _ := n.c.State().Mitigation(1); m.Phase != record.Active {
 					t.Fatalf("the mitigation ended as %s about 30s into its 10m lifetime, want it active", m.End)
 				}
 				time.Sleep(10*time.Minute - time.Since(at) + time.Second)
-				if m, _ := n.c.State().Mitigation(1); m.End != policy.EndExpired {
-					t.Errorf("1s after the lifetime: End = %q, want %q", m.End, policy.EndExpired)
+				if m, _ := n.c.State().Mitigation(1); m.End != record.EndExpired {
+					t.Errorf("1s after the lifetime: End = %q, want %q", m.End, record.EndExpired)
 				}
 			})
 		})
@@ -215,7 +216,7 @@ func TestRenewalPersistsSequenceNumbers(t *testing.T) {
 			t.Errorf("repeated update: verdict = %+v, want reason Repetition", v)
 		}
 		e.Seq = 10
-		if v := n.report(e)[0]; v.Kind != policy.Ended {
+		if v := n.report(e)[0]; v.Kind != record.Ended {
 			t.Errorf("newer end signal: verdict = %+v, want Ended", v)
 		}
 	})
@@ -270,7 +271,7 @@ func TestRefusalOnIntermediateStateIsNotCached(t *testing.T) {
 		if v := l.report(signal("fnm", "one", 1, "203.0.113.9/32"), two, end); v[1].Reason.Code != reason.CustomerQuota {
 			t.Fatalf("verdicts = %+v, want reason CustomerQuota for the second", v)
 		}
-		if v := l.report(two); v[0].Kind != policy.Mitigated {
+		if v := l.report(two); v[0].Kind != record.Mitigated {
 			t.Errorf("after the quota was freed: verdicts = %+v, want Mitigated", v)
 		}
 	})
@@ -288,14 +289,14 @@ func TestRenewalDoesNotReviveExpiredMitigation(t *testing.T) {
 	cp.ID, cp.Expires = 2, late.Add(time.Second)
 	f.Apply(&raft.Log{Index: uint64(s.Index()) + 1, Data: f.mustPack(t, s.Index(), s.At(), &policy.PutMitigation{Mitigation: &cp})})
 	b := newBatch(slog.New(slog.DiscardHandler), f.packer, f.state.Load(), late, schedule.NewCache())
-	for _, r := range []decide.Request{&decide.RenewRequest{IDs: []policy.MitigationID{1, 2}}, &decide.ExpireRequest{}} {
+	for _, r := range []decide.Request{&decide.RenewRequest{IDs: []record.MitigationID{1, 2}}, &decide.ExpireRequest{}} {
 		if err := b.addLeaderCommand(Command{By: "member/n1", Request: r}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	one, _ := b.state.Mitigation(1)
 	two, _ := b.state.Mitigation(2)
-	if one.End != policy.EndExpired || two.Phase != policy.Active || !two.Expires.Equal(late.Add(cp.Lifetime)) {
-		t.Errorf("M1: End = %q, M2: Expires = %s; want %q, and M2 active until %s", one.End, two.Expires, policy.EndExpired, late.Add(cp.Lifetime))
+	if one.End != record.EndExpired || two.Phase != record.Active || !two.Expires.Equal(late.Add(cp.Lifetime)) {
+		t.Errorf("M1: End = %q, M2: Expires = %s; want %q, and M2 active until %s", one.End, two.Expires, record.EndExpired, late.Add(cp.Lifetime))
 	}
 }

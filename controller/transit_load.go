@@ -8,13 +8,14 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 const (
 	// maxLoads limits the number of stored loads. One load is kept per upstream and source.
 	maxLoads = 4096
 	// LoadsRemembered is how long a reported link load is displayed and is considered for
-	// approvals. Automatic escalation requires more recent loads; see policy.LoadFreshness.
+	// approvals. Automatic escalation requires more recent loads; see record.LoadFreshness.
 	LoadsRemembered = 2 * time.Minute
 )
 
@@ -24,24 +25,24 @@ const (
 type linkLoads struct {
 	full chan struct{} // capacity 1; signalled on a full link
 
-	outbound atomic.Pointer[policy.OutboundCheck]
+	outbound atomic.Pointer[record.OutboundCheck]
 
 	scrubbers atomic.Pointer[scrubberReport]
 	baselines atomic.Pointer[baselineReport]
 
 	mu   sync.Mutex // guards last
-	last map[loadKey]policy.LinkLoad
+	last map[loadKey]record.LinkLoad
 }
 
 type loadKey struct{ upstream, source string }
 
 func newLinkLoads() *linkLoads {
-	return &linkLoads{full: make(chan struct{}, 1), last: make(map[loadKey]policy.LinkLoad)}
+	return &linkLoads{full: make(chan struct{}, 1), last: make(map[loadKey]record.LinkLoad)}
 }
 
 // record stores a link load, whose field At must be in log time. If maxLoads are already stored, it
 // evicts the oldest.
-func (x *linkLoads) record(l policy.LinkLoad) {
+func (x *linkLoads) record(l record.LinkLoad) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	k := loadKey{l.Upstream, l.Source}
@@ -62,19 +63,19 @@ func (x *linkLoads) record(l policy.LinkLoad) {
 
 // measuredSince returns the loads measured at or after t, sorted by upstream and source. It returns
 // nil if the receiver is nil.
-func (x *linkLoads) measuredSince(t time.Time) []policy.LinkLoad {
+func (x *linkLoads) measuredSince(t time.Time) []record.LinkLoad {
 	if x == nil {
 		return nil
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	var out []policy.LinkLoad
+	var out []record.LinkLoad
 	for _, l := range x.last {
 		if !l.At.Before(t) {
 			out = append(out, l)
 		}
 	}
-	slices.SortFunc(out, func(a, b policy.LinkLoad) int {
+	slices.SortFunc(out, func(a, b record.LinkLoad) int {
 		return cmp.Or(cmp.Compare(a.Upstream, b.Upstream), cmp.Compare(a.Source, b.Source))
 	})
 	return out
@@ -86,7 +87,7 @@ func (x *linkLoads) measuredSince(t time.Time) []policy.LinkLoad {
 //
 // Here and in the result of Loads, l.At is on this node's wall clock. It is the end of the interval
 // over which l.Rate was measured, and the zero value means now.
-func (c *Controller) ReportLoad(l policy.LinkLoad) {
+func (c *Controller) ReportLoad(l record.LinkLoad) {
 	wall, now := c.deps.Now(), c.logTime()
 	if l.At.IsZero() || l.At.After(wall) {
 		l.At = wall
@@ -107,7 +108,7 @@ func (c *Controller) ReportLoad(l policy.LinkLoad) {
 
 // Loads returns the latest load of each upstream and source that was reported to this node within
 // LoadsRemembered, sorted by upstream and source.
-func (c *Controller) Loads() []policy.LinkLoad {
+func (c *Controller) Loads() []record.LinkLoad {
 	wall, now := c.deps.Now(), c.logTime()
 	out := c.loads.measuredSince(now.Add(-LoadsRemembered))
 	for i := range out {
@@ -123,19 +124,19 @@ func (c *Controller) logTime() time.Time {
 
 // baselineReport holds the results of baseline checks, and the log time of their report.
 type baselineReport struct {
-	checks []policy.BaselineCheck
+	checks []record.BaselineCheck
 	at     time.Time
 }
 
 // ReportBaselines replaces the results of the checks that decide.WantedBaselineChecks asks for. The
 // leader uses them for merged rules within a second. The caller must not modify them afterwards.
-func (c *Controller) ReportBaselines(checks []policy.BaselineCheck) {
+func (c *Controller) ReportBaselines(checks []record.BaselineCheck) {
 	c.loads.baselines.Store(&baselineReport{checks: checks, at: c.logTime()})
 }
 
 // baselinesSince returns the latest baseline checks, or nil if they were reported before t or the
 // receiver is nil.
-func (x *linkLoads) baselinesSince(t time.Time) []policy.BaselineCheck {
+func (x *linkLoads) baselinesSince(t time.Time) []record.BaselineCheck {
 	if x == nil {
 		return nil
 	}
@@ -147,10 +148,10 @@ func (x *linkLoads) baselinesSince(t time.Time) []policy.BaselineCheck {
 
 // ReportOutbound replaces this node's check for traffic from unassigned addresses, and sets its time.
 // The leader ends the affected mitigations at once. The caller must not modify the check afterwards.
-func (c *Controller) ReportOutbound(check policy.OutboundCheck) {
+func (c *Controller) ReportOutbound(check record.OutboundCheck) {
 	check.At = c.logTime()
 	c.loads.outbound.Store(&check)
-	if c.State().ActiveCountOf(policy.UnassignedID) > 0 {
+	if c.State().ActiveCountOf(record.UnassignedID) > 0 {
 		select {
 		case c.loads.full <- struct{}{}: // This starts the leader's periodic checks early.
 		default:

@@ -13,10 +13,10 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/internal/testing/faketime"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // applyWithUpstreamStep returns a command that applies the base documents with an upstream provider
@@ -37,7 +37,7 @@ func applyWithUpstreamStep() Command {
 // reportLoad reports the inbound load from the upstream provider to n, as a share of the link
 // capacity.
 func (n *node) reportLoad(share float64) {
-	n.c.ReportLoad(policy.LinkLoad{Upstream: "transit", Rate: flowspec.BytesPerSecond(share * 10e9 / 8), Source: "flows"})
+	n.c.ReportLoad(record.LinkLoad{Upstream: "transit", Rate: flowspec.BytesPerSecond(share * 10e9 / 8), Source: "flows"})
 }
 
 // upstreamRouteCount returns the number of upstream blackhole routes at the node's speaker whose
@@ -154,7 +154,7 @@ func TestUpstreamBlackholesStartWithLargestAttack(t *testing.T) {
 		}
 		l.report(sigs...)
 		time.Sleep(time.Minute)
-		var order []policy.MitigationID
+		var order []record.MitigationID
 		var times []time.Duration
 		begin := time.Now()
 		// For 30 s, report the attacks and a full link every second. After 20 s, one report shows
@@ -171,13 +171,13 @@ func TestUpstreamBlackholesStartWithLargestAttack(t *testing.T) {
 				l.reportLoad(1)
 			}
 			time.Sleep(100 * time.Millisecond)
-			for id := policy.MitigationID(1); id <= 3; id++ {
+			for id := record.MitigationID(1); id <= 3; id++ {
 				if m, _ := l.c.State().Mitigation(id); m.Step == 1 && !slices.Contains(order, id) {
 					order, times = append(order, id), append(times, time.Since(begin).Round(time.Second))
 				}
 			}
 		}
-		if diff := cmp.Diff([]policy.MitigationID{2, 3, 1}, order); diff != "" {
+		if diff := cmp.Diff([]record.MitigationID{2, 3, 1}, order); diff != "" {
 			t.Fatalf("order in which the mitigations were blackholed (-want +got):\n%s", diff)
 		}
 		if d := times[1] - times[0]; d < 5*time.Second || d > 7*time.Second || times[2] > 22*time.Second {
@@ -245,10 +245,10 @@ func TestLinkLoadsExpireAndAreBounded(t *testing.T) {
 		l.write(applyWithUpstreamStep())
 		l.skew.Store(int64(time.Hour))
 		begin := time.Now().Add(time.Hour)
-		load := func(source string, rate flowspec.BytesPerSecond, at time.Time) policy.LinkLoad {
-			return policy.LinkLoad{Upstream: "transit", Source: source, Rate: rate, At: at}
+		load := func(source string, rate flowspec.BytesPerSecond, at time.Time) record.LinkLoad {
+			return record.LinkLoad{Upstream: "transit", Source: source, Rate: rate, At: at}
 		}
-		expect := func(want ...policy.LinkLoad) {
+		expect := func(want ...record.LinkLoad) {
 			t.Helper()
 			for i := range want { // no link is full, and Relieved is in log time
 				want[i].Relieved = want[i].At.Add(-time.Hour)
@@ -272,7 +272,7 @@ func TestLinkLoadsExpireAndAreBounded(t *testing.T) {
 				time.Sleep(time.Millisecond)
 			}
 		}
-		if all := l.c.Loads(); len(all) != maxLoads || !slices.ContainsFunc(all, func(x policy.LinkLoad) bool { return x.Source == fmt.Sprint(2*maxLoads-1) }) {
+		if all := l.c.Loads(); len(all) != maxLoads || !slices.ContainsFunc(all, func(x record.LinkLoad) bool { return x.Source == fmt.Sprint(2*maxLoads-1) }) {
 			t.Errorf("Loads() returned %d loads, want %d including the newest (source %d)", len(all), maxLoads, 2*maxLoads-1)
 		}
 	})

@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // streamLayer adapts Streams to the raft.StreamLayer interface.
@@ -232,7 +232,7 @@ func (w *trackingTransport) applyLag(applied uint64) time.Duration {
 
 // isLatestCommit reports whether the entry with the given term and index belongs to the newest
 // known leader, and is not older than the last commit that this leader has reported.
-func (w *trackingTransport) isLatestCommit(term uint64, index policy.Index) bool {
+func (w *trackingTransport) isLatestCommit(term uint64, index record.Index) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.term != 0 && term == w.term && uint64(index) >= w.commit

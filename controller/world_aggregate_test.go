@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // carpet aims an attack at many addresses of one prefix.
@@ -76,7 +76,7 @@ func (w *world) shrink(a *realAttack) {
 // checkAggregate checks a new mitigation that has targets other than the reported ones. Each such
 // target must pass checkAggregateTarget, and for IPv4 the verdict must state the exact number of
 // unreported addresses that are affected.
-func (w *world) checkAggregate(s *attack.Signal, v policy.Verdict, m *policy.Mitigation) error {
+func (w *world) checkAggregate(s *attack.Signal, v record.Verdict, m *record.Mitigation) error {
 	const name = "an aggregate is what was permitted, and told"
 	rec := w.oracle.records[m.ID]
 	rec.reported = slices.Clone(s.Targets)
@@ -127,10 +127,10 @@ func (w *world) anyRouterHalfFull() bool {
 }
 
 // replacedBy returns the mitigations that the mitigation id replaced.
-func (w *world) replacedBy(id policy.MitigationID) (out []*policy.Mitigation) {
+func (w *world) replacedBy(id record.MitigationID) (out []*record.Mitigation) {
 	for other := range w.oracle.records {
 		old, ok := w.newest().Mitigation(other)
-		if ok && other != id && old.End == policy.EndSuperseded && strings.HasPrefix(old.EndNote, fmt.Sprintf("M%d takes its place", id)) {
+		if ok && other != id && old.End == record.EndSuperseded && strings.HasPrefix(old.EndNote, fmt.Sprintf("M%d takes its place", id)) {
 			out = append(out, old)
 		}
 	}
@@ -139,7 +139,7 @@ func (w *world) replacedBy(id policy.MitigationID) (out []*policy.Mitigation) {
 
 // checkAggregateTarget checks that the aggregate t is no wider than the policy or the safeguards
 // permit, lies in an official prefix of the customer, and contains at least two reported targets.
-func (w *world) checkAggregateTarget(name string, t netip.Prefix, m *policy.Mitigation, rec *mitigationRecord, blurred bool) error {
+func (w *world) checkAggregateTarget(name string, t netip.Prefix, m *record.Mitigation, rec *mitigationRecord, blurred bool) error {
 	least := [2]uint8{22, 48}
 	if p := w.model.policies[m.Policy]; p != nil && p.Aggregate != (inventory.Aggregate{}) {
 		least = [2]uint8{p.Aggregate.WidestIPv4, p.Aggregate.WidestIPv6}
@@ -172,10 +172,10 @@ func (w *world) checkAggregateTarget(name string, t netip.Prefix, m *policy.Miti
 
 // checkNarrows records a signal for an active mitigation. It returns an error if the mitigation has
 // not narrowed for more than two minutes although couldNarrow reports that it could.
-func (k *oracle) checkNarrows(w *world, rec *mitigationRecord, m *policy.Mitigation, s *attack.Signal) error {
+func (k *oracle) checkNarrows(w *world, rec *mitigationRecord, m *record.Mitigation, s *attack.Signal) error {
 	rec.reported = append(rec.reported, s.Targets...)
-	if m.Reported != nil || m.Phase != policy.Active {
-		rec.reportedInexact = rec.reportedInexact || m.Phase != policy.Active
+	if m.Reported != nil || m.Phase != record.Active {
+		rec.reportedInexact = rec.reportedInexact || m.Phase != record.Active
 	}
 	if space := spaceOf(m.Cut.Pieces); space != rec.space {
 		if rec.narrowed.Equal(w.logTime()) {
@@ -203,7 +203,7 @@ func (k *oracle) checkNarrows(w *world, rec *mitigationRecord, m *policy.Mitigat
 // couldNarrow reports whether all attacks of m have for some time reported the same single prefix,
 // which is less than half of m's destinations and overlaps no protected space, foreign space or
 // other mitigation.
-func (k *oracle) couldNarrow(w *world, rec *mitigationRecord, m *policy.Mitigation) bool {
+func (k *oracle) couldNarrow(w *world, rec *mitigationRecord, m *record.Mitigation) bool {
 	if len(rec.causes) < 2 || m.Action.Kind == attack.RTBH || w.logTime().Sub(rec.liftedAt) < worldProbe || len(m.Services) > 0 || m.MoreCauses > 0 || len(m.Causes) != len(rec.causes) {
 		return false
 	}

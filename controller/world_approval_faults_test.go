@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // alterSafeguards returns a fault that changes the safeguards before they are stored in the State.
@@ -41,8 +42,8 @@ func alterPolicies(change func(*inventory.Policy)) faults {
 // forgeRequester returns a fault that replaces the requester of every pending mitigation and order
 // with another principal.
 func forgeRequester() func(*codec.Envelope) bool {
-	const nobody policy.Principal = "operator/nobody"
-	asks := alterMitigations(func(m *policy.Mitigation) bool {
+	const nobody record.Principal = "operator/nobody"
+	asks := alterMitigations(func(m *record.Mitigation) bool {
 		if m.Awaits.Kind == "" {
 			return false
 		}
@@ -53,7 +54,7 @@ func forgeRequester() func(*codec.Envelope) bool {
 		changed := asks(e)
 		for _, it := range e.Items {
 			for i, c := range it.Changes {
-				if put, ok := c.(*policy.PutOrder); ok && put.Order.Status == policy.OrderPending {
+				if put, ok := c.(*policy.PutOrder); ok && put.Order.Status == record.OrderPending {
 					o := put.Order
 					o.By = nobody
 					it.Changes[i], changed = &policy.PutOrder{Order: o}, true
@@ -83,11 +84,11 @@ func TestPropertyWorldApprovalAndDetectorFaults(t *testing.T) {
 		name, invariant string
 		fault           faults
 	}{
-		{"a pending mitigation is announced", "what awaits approval announces nothing", faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
-			if m.Phase != policy.Pending {
+		{"a pending mitigation is announced", "what awaits approval announces nothing", faults{entry: alterMitigations(func(m *record.Mitigation) bool {
+			if m.Phase != record.Pending {
 				return false
 			}
-			m.Phase = policy.Active
+			m.Phase = record.Active
 			return true
 		})}},
 		{"the requester is forgotten", "nobody approves what they asked for", faults{entry: forgeRequester()}},
@@ -103,8 +104,8 @@ func TestPropertyWorldApprovalAndDetectorFaults(t *testing.T) {
 				p.Ladder[i].Mode = inventory.ModeAuto
 			}
 		})},
-		{"pending mitigations never time out", "what nobody approves lapses", faults{entry: withoutChanges(isEnd(policy.EndNotApproved))}},
-		{"the break-glass lifetime is too long", "who does not wait for approval has little time", faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
+		{"pending mitigations never time out", "what nobody approves lapses", faults{entry: withoutChanges(isEnd(record.EndNotApproved))}},
+		{"the break-glass lifetime is too long", "who does not wait for approval has little time", faults{entry: alterMitigations(func(m *record.Mitigation) bool {
 			if m.BreakGlassUntil.IsZero() {
 				return false
 			}
@@ -148,7 +149,7 @@ func TestPropertyWorldApprovalAndDetectorFaults(t *testing.T) {
 		{"an aggregate is wider than permitted", "an aggregate is what was permitted, and told", alterPolicies(func(p *inventory.Policy) {
 			p.Aggregate = inventory.Aggregate{MinTargets: 2, MinShare: 1, WidestIPv4: 20, WidestIPv6: 45}
 		})},
-		{"an aggregate is wider than its verdict states", "an aggregate is what was permitted, and told", faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
+		{"an aggregate is wider than its verdict states", "an aggregate is what was permitted, and told", faults{entry: alterMitigations(func(m *record.Mitigation) bool {
 			if len(m.Reported) == 0 || len(m.History) > 0 {
 				return false
 			}

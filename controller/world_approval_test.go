@@ -7,17 +7,17 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/schedule"
 )
 
 // pendingMitigation is the oracle's model of a mitigation that awaits approval.
 type pendingMitigation struct {
-	by       policy.Principal // requester
+	by       record.Principal // requester
 	until    time.Time        // when the request times out
 	source   string           // the detector, or empty for an operator's request
 	lifetime time.Duration
@@ -26,12 +26,12 @@ type pendingMitigation struct {
 
 // waitingOrder is an apply or bulk withdrawal that awaits approval.
 type waitingOrder struct {
-	by  policy.Principal
+	by  record.Principal
 	req *decide.ApplyRequest // nil for a withdrawal
 }
 
 // people returns the principals that make and approve requests.
-func people() []policy.Principal { return []policy.Principal{operator, "approver/bo", "admin/cy"} }
+func people() []record.Principal { return []record.Principal{operator, "approver/bo", "admin/cy"} }
 
 // answerPending makes a random principal approve or reject a pending request, possibly their own.
 func (w *world) answerPending() {
@@ -41,8 +41,8 @@ func (w *world) answerPending() {
 	if n == 0 {
 		return
 	}
-	var m policy.MitigationID
-	var o policy.ApprovalID
+	var m record.MitigationID
+	var o record.ApprovalID
 	if i := r.IntN(n); i < len(ms) {
 		m = ms[i].ID
 	} else {
@@ -98,7 +98,7 @@ func (k *oracle) recordPending(w *world, o *queuedWrite) {
 func (k *oracle) replacementLifetime(w *world, r *decide.ChangeRequest) time.Duration {
 	rec := k.records[r.ID]
 	left := rec.deadline.Sub(w.logTime())
-	if m, _ := w.newest().Mitigation(r.ID); m.Origin == policy.FromPolicy {
+	if m, _ := w.newest().Mitigation(r.ID); m.Origin == record.FromPolicy {
 		left = max(left, rec.lifetime)
 	}
 	return cmp.Or(r.Lifetime, left)
@@ -106,7 +106,7 @@ func (k *oracle) replacementLifetime(w *world, r *decide.ChangeRequest) time.Dur
 
 // recordChange records a successful change request. It checks that the replacement exists, and that
 // it is not announced together with the replaced mitigation.
-func (k *oracle) recordChange(w *world, by policy.Principal, r *decide.ChangeRequest, v policy.Verdict) error {
+func (k *oracle) recordChange(w *world, by record.Principal, r *decide.ChangeRequest, v record.Verdict) error {
 	const name = "a change leaves no gap"
 	w.count["changed"]++
 	s := w.newest()
@@ -138,20 +138,20 @@ func breakGlassLifetime(sg *inventory.Safeguards) time.Duration {
 }
 
 // recordPendingSignal records a signal whose mitigation awaits approval.
-func (k *oracle) recordPendingSignal(w *world, s *attack.Signal, id policy.MitigationID) error {
+func (k *oracle) recordPendingSignal(w *world, s *attack.Signal, id record.MitigationID) error {
 	m, ok := w.newest().Mitigation(id)
 	if !ok {
 		return broken("an answer is true", "the verdict for %q of %s states that M%d awaits approval, but it does not exist", s.AttackID, s.Source, id)
 	}
 	if k.pending[id] == nil {
 		p := w.model.policies[m.Policy]
-		x := &pendingMitigation{by: policy.Principal("detector/" + s.Source), source: s.Source, until: w.logTime().Add(approvalTimeout(w.model.safeguards)), initial: newMitigationRecord(p)}
+		x := &pendingMitigation{by: record.Principal("detector/" + s.Source), source: s.Source, until: w.logTime().Add(approvalTimeout(w.model.safeguards)), initial: newMitigationRecord(p)}
 		if p != nil {
 			x.lifetime = min(cmp.Or(p.Lifetime, w.model.safeguards.DefaultLifetime), w.model.safeguards.MaxLifetime)
 		}
 		k.pending[id] = x
 	}
-	if m.Phase != policy.Pending && m.Phase != policy.Over {
+	if m.Phase != record.Pending && m.Phase != record.Over {
 		// A later decision in the same batch may have ended it.
 		return broken("an answer is true", "the verdict for %q of %s states that M%d awaits approval, but it is not pending", s.AttackID, s.Source, id)
 	}
@@ -171,7 +171,7 @@ func newMitigationRecord(p *inventory.Policy) mitigationRecord {
 
 // recordApproval records an approval, and checks that the approver is not the requester unless it
 // is a break-glass approval.
-func (k *oracle) recordApproval(w *world, by policy.Principal, r *decide.ApproveRequest, v policy.Verdict) error {
+func (k *oracle) recordApproval(w *world, by record.Principal, r *decide.ApproveRequest, v record.Verdict) error {
 	const name = "nobody approves what they asked for"
 	w.count["approved"]++
 	now := w.logTime()
@@ -184,7 +184,7 @@ func (k *oracle) recordApproval(w *world, by policy.Principal, r *decide.Approve
 			return broken(name, "%s approved A%d of their own", by, r.Order)
 		}
 		delete(k.orders, r.Order)
-		if o.req != nil && v.Kind == policy.Mitigated {
+		if o.req != nil && v.Kind == record.Mitigated {
 			w.model.accepted(o.req)
 			w.checks.documentsChanged = true
 		}
@@ -221,7 +221,7 @@ func (k *oracle) recordApproval(w *world, by policy.Principal, r *decide.Approve
 }
 
 // startApproved creates the record of a mitigation that was approved, possibly by break-glass.
-func (k *oracle) startApproved(w *world, id policy.MitigationID, m *policy.Mitigation, x *pendingMitigation, breakGlass bool) {
+func (k *oracle) startApproved(w *world, id record.MitigationID, m *record.Mitigation, x *pendingMitigation, breakGlass bool) {
 	now := w.logTime()
 	rec := x.initial
 	rec.lifetime, rec.source, rec.stepAt, rec.wideAt, rec.approved = x.lifetime, x.source, now, now, now
@@ -246,7 +246,7 @@ func (k *oracle) startApproved(w *world, id policy.MitigationID, m *policy.Mitig
 
 // reach returns the impact of a mitigation: its number of addresses (/64s for IPv6) times the
 // weight of its action.
-func reach(m *policy.Mitigation) float64 {
+func reach(m *record.Mitigation) float64 {
 	weight := map[attack.ActionKind]float64{
 		attack.Mark: 0, attack.RateLimit: 1, attack.RateLimitPackets: 1, attack.Discard: 2, attack.Redirect: 2, attack.RedirectIP: 2, attack.RTBH: 4,
 	}[m.Action.Kind]
@@ -266,7 +266,7 @@ func reach(m *policy.Mitigation) float64 {
 
 // checkNeedsNoApproval returns an error if m, which started without approval, requires one because
 // of its reach or its policy.
-func (w *world) checkNeedsNoApproval(m *policy.Mitigation, by string) error {
+func (w *world) checkNeedsNoApproval(m *record.Mitigation, by string) error {
 	const name = "what takes a second person waits for one"
 	if most := w.model.safeguards.ApprovalAddresses; most > 0 && reach(m) > float64(most) {
 		return broken(name, "M%d (%s) was started by %s without approval and has a reach of %v, want at most %d", m.ID, m.Action, by, reach(m), most)
@@ -280,7 +280,7 @@ func (w *world) checkNeedsNoApproval(m *policy.Mitigation, by string) error {
 
 // checkStepApproved returns an error if m took a step up or down that requires approval without
 // getting one.
-func (sc *scene) checkStepApproved(m, old *policy.Mitigation, rec *mitigationRecord) error {
+func (sc *scene) checkStepApproved(m, old *record.Mitigation, rec *mitigationRecord) error {
 	const name = "what takes a second person waits for one"
 	if rec.approved.Equal(sc.now) {
 		return nil

@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // checks holds the state that the invariant checks keep from one simulation step to the next. The
@@ -23,12 +24,12 @@ type checks struct {
 	w                *world
 	failed           error
 	documentsChanged bool // whether documents changed since the last check
-	before           map[policy.MitigationID]*policy.Mitigation
+	before           map[record.MitigationID]*record.Mitigation
 	// pendingPieces holds the number of destinations of each mitigation that was pending at the
 	// last check.
-	pendingPieces    map[policy.MitigationID]int
-	gone             map[policy.MitigationID]bool
-	checked          map[policy.MitigationID]checkedMitigation
+	pendingPieces    map[record.MitigationID]int
+	gone             map[record.MitigationID]bool
+	checked          map[record.MitigationID]checkedMitigation
 	limits           *inventory.Safeguards // at the last check
 	quotas           map[inventory.CustomerID]int
 	caps             map[string]int
@@ -37,21 +38,21 @@ type checks struct {
 	givesUp          []string        // weakenings that applies have reported since the last check
 	profiles         map[string]*profile.Profile
 	quarantinedSince map[string]time.Time // start of each detector's last automatic quarantine
-	approved         map[policy.MitigationID]approvalSnapshot
+	approved         map[record.MitigationID]approvalSnapshot
 }
 
 // checkedMitigation is a mitigation that passed the checks under the documents of an epoch.
 type checkedMitigation struct {
-	m      *policy.Mitigation
+	m      *record.Mitigation
 	epoch  int
 	claims map[flowspec.Key]routeClaim
 }
 
 func newChecks(w *world) *checks {
 	c := &checks{
-		w: w, before: map[policy.MitigationID]*policy.Mitigation{}, gone: map[policy.MitigationID]bool{}, checked: map[policy.MitigationID]checkedMitigation{},
+		w: w, before: map[record.MitigationID]*record.Mitigation{}, gone: map[record.MitigationID]bool{}, checked: map[record.MitigationID]checkedMitigation{},
 		limits: w.model.safeguards, quotas: map[inventory.CustomerID]int{}, caps: map[string]int{}, profiles: map[string]*profile.Profile{}, quarantinedSince: map[string]time.Time{},
-		approved: map[policy.MitigationID]approvalSnapshot{},
+		approved: map[record.MitigationID]approvalSnapshot{},
 	}
 	for _, p := range profile.All() {
 		c.profiles[p.Name] = p
@@ -130,15 +131,15 @@ func (c *checks) step(changed bool) error {
 
 // remember saves the current state for comparison in the next step.
 func (c *checks) remember(sc *scene) {
-	now := make(map[policy.MitigationID]*policy.Mitigation, len(c.before))
-	c.pendingPieces = map[policy.MitigationID]int{}
+	now := make(map[record.MitigationID]*record.Mitigation, len(c.before))
+	c.pendingPieces = map[record.MitigationID]int{}
 	for m := range sc.s.Pending() {
 		c.pendingPieces[m.ID] = len(m.Cut.Pieces)
 	}
 	for m := range sc.s.Active() {
 		now[m.ID] = m
 		old := c.before[m.ID]
-		if rec := sc.oracle.records[m.ID]; rec != nil && m.Action.Upstreams != "" && m.Origin == policy.FromPolicy && sc.oracle.restrictions.isFrozen(sc.now) {
+		if rec := sc.oracle.records[m.ID]; rec != nil && m.Action.Upstreams != "" && m.Origin == record.FromPolicy && sc.oracle.restrictions.isFrozen(sc.now) {
 			// A freeze would block a new request after a probe.
 			rec.extendForHold(c.w, sc.now.Sub(rec.stepAt)+worldProbe)
 			if rec.frozenAt = sc.now; m.Step < 0 {
@@ -181,7 +182,7 @@ func (c *checks) remember(sc *scene) {
 
 // unchecked returns the active mitigations that have changed, or whose documents have changed,
 // since they were last checked.
-func (sc *scene) unchecked() (out []*policy.Mitigation) {
+func (sc *scene) unchecked() (out []*record.Mitigation) {
 	for m := range sc.s.Active() {
 		if l := sc.checked[m.ID]; l.m != m || l.epoch != sc.model.epoch {
 			out = append(out, m)
@@ -338,7 +339,7 @@ func (sc *scene) checkProtectedPacketsPass() error {
 
 // routeClaim is the rule that one mitigation requests for a route key.
 type routeClaim struct {
-	m    *policy.Mitigation
+	m    *record.Mitigation
 	rule *flowspec.Rule
 }
 
@@ -370,7 +371,7 @@ func rateLimitOf(r *flowspec.Rule) float64 {
 func (sc *scene) claims() map[flowspec.Key][]routeClaim {
 	out := map[flowspec.Key][]routeClaim{}
 	for m := range sc.s.Mitigations() {
-		if m.Phase == policy.Over || m.Phase == policy.Pending {
+		if m.Phase == record.Over || m.Phase == record.Pending {
 			continue
 		}
 		for k, c := range sc.claimsOf(m) {
@@ -390,7 +391,7 @@ func (sc *scene) claims() map[flowspec.Key][]routeClaim {
 
 // claimsOf returns the routes that m claims, and marks m as checked. All checks that call unchecked
 // must run before it.
-func (sc *scene) claimsOf(m *policy.Mitigation) map[flowspec.Key]routeClaim {
+func (sc *scene) claimsOf(m *record.Mitigation) map[flowspec.Key]routeClaim {
 	l := sc.checked[m.ID]
 	if l.m != m {
 		l.claims = map[flowspec.Key]routeClaim{}
@@ -398,8 +399,8 @@ func (sc *scene) claimsOf(m *policy.Mitigation) map[flowspec.Key]routeClaim {
 			rules := slices.Clone(step.Rules)
 			for _, o := range m.Overlaps {
 				switch {
-				case step.Action.Kind == attack.RTBH || o.Kind == policy.OverlapShadowed:
-				case o.Kind != policy.OverlapAdded:
+				case step.Action.Kind == attack.RTBH || o.Kind == record.OverlapShadowed:
+				case o.Kind != record.OverlapAdded:
 					rules = slices.DeleteFunc(rules, o.Rule.Equal)
 				case slices.ContainsFunc(step.Rules, func(r flowspec.Rule) bool {
 					return o.Rule.Match.Inside(r.Match) && slices.Equal(o.Rule.Actions, r.Actions)
@@ -531,7 +532,7 @@ func spaceOf(ps []netip.Prefix) (sum float64) {
 // piecesBefore returns the number of destinations that m had at the last check, whether it was
 // active or pending. A document change may have split it into more destinations than a new
 // mitigation may have.
-func piecesBefore(sc *scene, m *policy.Mitigation) int {
+func piecesBefore(sc *scene, m *record.Mitigation) int {
 	if old := sc.before[m.ID]; old != nil {
 		return len(old.Cut.Pieces)
 	}
@@ -581,7 +582,7 @@ func (sc *scene) checkRouterBudgets() error {
 func (sc *scene) checkNeverWidens() error {
 	for m := range sc.s.Active() {
 		if old := sc.before[m.ID]; old != nil && old != m && m.Action.Scrubber == "" && !slices.Equal(old.Cut.Pieces, m.Cut.Pieces) && !within(m.Cut.Pieces, old.Cut.Pieces) &&
-			!slices.ContainsFunc(old.Kept, func(k policy.KeptStep) bool { return within(m.Cut.Pieces, k.Pieces) }) {
+			!slices.ContainsFunc(old.Kept, func(k record.KeptStep) bool { return within(m.Cut.Pieces, k.Pieces) }) {
 			return broken("nothing gets wider", "the destinations of M%d widened from %v to %v", m.ID, old.Cut.Pieces, m.Cut.Pieces)
 		}
 	}
@@ -632,7 +633,7 @@ func (sc *scene) checkNoFlapping() error {
 			}
 		case m.Step == old.Step-1 && rec.relaxAsks:
 			// The step down was approved, so it may come within the hold-down time.
-		case m.Step == old.Step-1 && rec.relax && m.Phase == policy.Active && rec.stepAt.Equal(sc.now):
+		case m.Step == old.Step-1 && rec.relax && m.Phase == record.Active && rec.stepAt.Equal(sc.now):
 			// The attack resumed in the same log entry as the step down.
 		case m.Step == old.Step-1 && rec.relax:
 			if need := rec.holdDown(); waited < need || rec.emptyAt.IsZero() || sc.now.Sub(rec.emptyAt) < need {
@@ -645,7 +646,7 @@ func (sc *scene) checkNoFlapping() error {
 	for id, old := range sc.before {
 		m, ok := sc.s.Mitigation(id)
 		rec := sc.oracle.records[id]
-		if !ok || rec == nil || m.End != policy.EndAttackOver || m.Phase != policy.Over {
+		if !ok || rec == nil || m.End != record.EndAttackOver || m.Phase != record.Over {
 			continue
 		}
 		if since := sc.now.Sub(rec.emptyAt); (rec.emptyAt.IsZero() || since < rec.holdDown()) && old.Expires.After(sc.now) {
@@ -664,7 +665,7 @@ func (sc *scene) checkEndedStaysEnded() error {
 		}
 	}
 	for id := range sc.before {
-		if m, ok := sc.s.Mitigation(id); ok && m.Phase == policy.Over && m.End == policy.EndExpired && m.Expires.After(sc.now) && m.Step >= 0 {
+		if m, ok := sc.s.Mitigation(id); ok && m.Phase == record.Over && m.End == record.EndExpired && m.Expires.After(sc.now) && m.Step >= 0 {
 			return broken("what is over stays over", "M%d expired at %s, its lifetime ends at %s", id, sc.now, m.Expires)
 		}
 	}
@@ -725,7 +726,7 @@ func (c *checks) checkNodeDeadlines() error {
 				}
 				return broken("every node keeps to the lifetime", "%s announces a rule that is not in its State: %s", p.name, r.Rule)
 			}
-			if !slices.ContainsFunc(state.Owners, func(id policy.MitigationID) bool {
+			if !slices.ContainsFunc(state.Owners, func(id record.MitigationID) bool {
 				rec := c.w.oracle.records[id]
 				return rec != nil && (c.w.now <= rec.trueEnd+worldSlack || len(p.behind) > 0 && c.w.now <= rec.longest+worldSlack || p.restarted && !c.w.wall().Add(-p.drifted).After(rec.deadline.Add(worldSlack)))
 			}) {
@@ -750,7 +751,7 @@ func (c *checks) checkIncrementalSet() error {
 	}
 	again := p.state().Wanted(policy.WantedInput{
 		Now: wanted.Instant(c.w.now) + handoverLead, LeaseUntil: p.announced.LeaseUntil,
-		Deadline: func(m *policy.Mitigation) wanted.Instant { return p.rec.deadlines[m.ID].notAfter },
+		Deadline: func(m *record.Mitigation) wanted.Instant { return p.rec.deadlines[m.ID].notAfter },
 	}).Set
 	if last.elapsed != wanted.Instant(c.w.now) { // time has passed, and with it perhaps a deadline
 		return nil
@@ -771,7 +772,7 @@ func (c *checks) checkReplicasAgree() error {
 	if c.failed != nil {
 		return c.failed
 	}
-	digests := map[policy.Index][32]byte{}
+	digests := map[record.Index][32]byte{}
 	for _, p := range c.w.replicas {
 		s := p.state()
 		d := s.Digest()

@@ -10,17 +10,17 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/schedule"
 )
 
 // policyAction is an automatic start or escalation step.
 type policyAction struct {
 	at     time.Time
-	id     policy.MitigationID
+	id     record.MitigationID
 	source string
 	policy string
 	step   bool
@@ -38,7 +38,7 @@ type detectorHistory struct {
 const worldWindow = 10 * time.Minute // period over which a detector's verdicts are counted
 
 // recordSignal records a signal, and adds its verdict to the detector's history.
-func (k *oracle) recordSignal(w *world, key schedule.AttackKey, s *attack.Signal, v policy.Verdict) {
+func (k *oracle) recordSignal(w *world, key schedule.AttackKey, s *attack.Signal, v record.Verdict) {
 	if s.Drill || v.Reason.Code == reason.Malformed {
 		return
 	}
@@ -71,7 +71,7 @@ func (k *oracle) recordSignal(w *world, key schedule.AttackKey, s *attack.Signal
 	}
 	c.last[key] = v.Reason.Code
 	if s.Kind == attack.SignalEnd {
-		if v.Kind == policy.Ended {
+		if v.Kind == record.Ended {
 			k.ongoing[key] = false
 			delete(k.signals, key)
 		}
@@ -110,7 +110,7 @@ func (sc *scene) checkAutoQuarantine() error {
 	if sc.s.QuarantineCount() == 0 && q.WrongTargets == 0 && q.SeqConflicts == 0 {
 		return nil
 	}
-	auto := map[string]policy.Quarantine{}
+	auto := map[string]record.Quarantine{}
 	for x := range sc.s.Quarantines() {
 		if x.Automatic {
 			auto[x.Source] = x
@@ -203,7 +203,7 @@ func jointConfidence(of map[string]float64) float64 {
 
 // checkQuorum checks that a policy with a quorum starts a mitigation only after enough detectors
 // have reported the attack.
-func (w *world) checkQuorum(s *attack.Signal, _ policy.Verdict, m *policy.Mitigation) error {
+func (w *world) checkQuorum(s *attack.Signal, _ record.Verdict, m *record.Mitigation) error {
 	p := w.model.policies[m.Policy]
 	if p == nil || p.Quorum < 2 {
 		return nil
@@ -231,7 +231,7 @@ func (l *inventoryModel) minConfidence(a attack.Action) float64 {
 
 // checkConfidence checks that a mitigation starts only with the confidence that the safeguards and
 // its policy require.
-func (w *world) checkConfidence(s *attack.Signal, _ policy.Verdict, m *policy.Mitigation) error {
+func (w *world) checkConfidence(s *attack.Signal, _ record.Verdict, m *record.Mitigation) error {
 	floor := w.model.minConfidence(m.Action)
 	if p := w.model.policies[m.Policy]; p != nil {
 		if floor = max(floor, p.MinConfidence); len(p.Ladder) > 0 {
@@ -246,7 +246,7 @@ func (w *world) checkConfidence(s *attack.Signal, _ policy.Verdict, m *policy.Mi
 
 // checkStepConfidence checks that the current and past attacks of a mitigation had enough
 // confidence for the step that it took without approval.
-func (sc *scene) checkStepConfidence(m *policy.Mitigation, rec *mitigationRecord) error {
+func (sc *scene) checkStepConfidence(m *record.Mitigation, rec *mitigationRecord) error {
 	if rec.approved.Equal(sc.now) {
 		return nil
 	}
@@ -268,7 +268,7 @@ func (sc *scene) checkStepConfidence(m *policy.Mitigation, rec *mitigationRecord
 }
 
 // checkStartRate calls checkActionRate for a new mitigation.
-func (w *world) checkStartRate(s *attack.Signal, _ policy.Verdict, m *policy.Mitigation) error {
+func (w *world) checkStartRate(s *attack.Signal, _ record.Verdict, m *record.Mitigation) error {
 	return w.checkActionRate(policyAction{w.logTime(), m.ID, s.Source, m.Policy, false})
 }
 
@@ -350,7 +350,7 @@ func sourceShare(sg *inventory.Safeguards, limit int) (int, bool) {
 // isHighRisk reports whether a mitigation would do much harm if its detector were wrong. Rate
 // limits, marks and copies are low risk, as are discards of reflected traffic or fragments to
 // single addresses.
-func isHighRisk(m *policy.Mitigation) bool {
+func isHighRisk(m *record.Mitigation) bool {
 	switch m.Action.Kind {
 	case attack.RateLimit, attack.RateLimitPackets, attack.Mark:
 		return false
@@ -377,7 +377,7 @@ func (sc *scene) checkSourceShares() error {
 		return nil
 	}
 	before, now := budgetUsage{}, budgetUsage{}
-	var old []*policy.Mitigation
+	var old []*record.Mitigation
 	for _, id := range slices.Sorted(maps.Keys(sc.before)) {
 		old = append(old, sc.before[id])
 	}
@@ -416,7 +416,7 @@ func (sc *scene) checkSourceShares() error {
 	return nil
 }
 
-func (sc *scene) addUsage(f budgetUsage, ms []*policy.Mitigation) {
+func (sc *scene) addUsage(f budgetUsage, ms []*record.Mitigation) {
 	for _, m := range ms {
 		rec := sc.oracle.records[m.ID]
 		if rec == nil || rec.source == "" {

@@ -11,9 +11,9 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // checkRedirectsAndSources checks that no redirect target and no source prefix overlaps protected
@@ -50,8 +50,8 @@ type approvalSnapshot struct {
 
 // isSourceApproved reports whether m is an approved operator mitigation, and p was already
 // protected at the time of the approval.
-func (sc *scene) isSourceApproved(m *policy.Mitigation, p netip.Prefix) bool {
-	if m.Origin != policy.FromOperator || m.ApprovedBy == "" {
+func (sc *scene) isSourceApproved(m *record.Mitigation, p netip.Prefix) bool {
+	if m.Origin != record.FromOperator || m.ApprovedBy == "" {
 		return false
 	}
 	if !sc.approved[m.ID].at.Equal(m.ApprovedAt) {
@@ -86,8 +86,8 @@ func (sc *scene) checkNoWeakerAfterApply() error {
 	for id, old := range sc.before {
 		m, ok := sc.s.Mitigation(id)
 		// The mitigation went back a step because its redirect target became protected.
-		back := m != nil && m.Phase == policy.Active && m.Step < old.Step && old.Action.Kind == attack.RedirectIP
-		if !ok || m.Phase == policy.Over && m.End != policy.EndNothingLeft || m.Phase != policy.Over && m.Step != old.Step && !back || leaderMoved(old, m) {
+		back := m != nil && m.Phase == record.Active && m.Step < old.Step && old.Action.Kind == attack.RedirectIP
+		if !ok || m.Phase == record.Over && m.End != record.EndNothingLeft || m.Phase != record.Over && m.Step != old.Step && !back || leaderMoved(old, m) {
 			return nil // something else happened as well
 		}
 	}
@@ -108,7 +108,7 @@ func (sc *scene) checkNoWeakerAfterApply() error {
 			continue
 		}
 		had, has, by := treated(before.Evaluate(&p)), treated(now.Evaluate(&p)), sc.previousMatchers(&p)
-		foreign := !slices.ContainsFunc(by, func(id policy.MitigationID) bool { return sc.before[id].Customer == sc.model.owner(p.Dst) })
+		foreign := !slices.ContainsFunc(by, func(id record.MitigationID) bool { return sc.before[id].Customer == sc.model.owner(p.Dst) })
 		if has.kept >= had.kept || foreign || slices.ContainsFunc(by, sc.weakeningWasReported) {
 			continue
 		}
@@ -127,7 +127,7 @@ func (sc *scene) checkNoWeakerAfterApply() error {
 // traffic to the destinations of m than before, or than m's own rate. Another limit may have been
 // stricter there because part of its rate went to destinations that are now protected. That limit
 // is checked against its own rate separately.
-func (sc *scene) checkCombinedRate(m *policy.Mitigation, group string, rules []flowspec.Rule, before, now *flowspec.RuleSet) error {
+func (sc *scene) checkCombinedRate(m *record.Mitigation, group string, rules []flowspec.Rule, before, now *flowspec.RuleSet) error {
 	if m.Action.Kind != attack.RateLimit && m.Action.Kind != attack.RateLimitPackets {
 		return nil
 	}
@@ -284,7 +284,7 @@ func (sc *scene) allowed(p *flowspec.Packet) bool {
 }
 
 // previousMatchers returns the mitigations that matched p before documents changed.
-func (sc *scene) previousMatchers(p *flowspec.Packet) (ids []policy.MitigationID) {
+func (sc *scene) previousMatchers(p *flowspec.Packet) (ids []record.MitigationID) {
 	for id, m := range sc.before {
 		for step := range m.InForce {
 			if slices.ContainsFunc(step.Rules, func(r flowspec.Rule) bool { return r.Match.Matches(p) }) {
@@ -297,6 +297,6 @@ func (sc *scene) previousMatchers(p *flowspec.Packet) (ids []policy.MitigationID
 
 // weakeningWasReported reports whether the response to an apply stated that the mitigation does
 // less than before.
-func (sc *scene) weakeningWasReported(id policy.MitigationID) bool {
+func (sc *scene) weakeningWasReported(id record.MitigationID) bool {
 	return slices.ContainsFunc(sc.givesUp, func(text string) bool { return strings.HasPrefix(text, fmt.Sprintf("M%d ", id)) })
 }

@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // detector is a simulated source of signals, with its kinds of misbehaviour.
@@ -399,7 +399,7 @@ func (w *world) operate() {
 }
 
 // randomChangeRequest returns a request that changes one or more properties of m.
-func (w *world) randomChangeRequest(m *policy.Mitigation) *decide.ChangeRequest {
+func (w *world) randomChangeRequest(m *record.Mitigation) *decide.ChangeRequest {
 	r := w.r
 	order := &decide.ChangeRequest{ID: m.ID, Action: w.action(), BreakGlass: r.IntN(6) == 0, AtOnce: "nobody tells of a canary here"}
 	if r.IntN(3) == 0 {

@@ -15,11 +15,12 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // alterMitigations returns a fault that calls change on a copy of each mitigation that an entry
 // stores, and substitutes the copy if change returns true.
-func alterMitigations(change func(*policy.Mitigation) bool) func(*codec.Envelope) bool {
+func alterMitigations(change func(*record.Mitigation) bool) func(*codec.Envelope) bool {
 	return func(e *codec.Envelope) (changed bool) {
 		for _, it := range e.Items {
 			for i, c := range it.Changes {
@@ -55,7 +56,7 @@ func alterDocuments(change func(inventory.Document) inventory.Document) func(*co
 }
 
 // rewrite calls change on a copy of each rule of m, and stores the copies in m.
-func rewrite(m *policy.Mitigation, change func(*flowspec.Rule)) {
+func rewrite(m *record.Mitigation, change func(*flowspec.Rule)) {
 	m.Rules = slices.Clone(m.Rules)
 	for i := range m.Rules {
 		m.Rules[i].Actions = slices.Clone(m.Rules[i].Actions)
@@ -64,7 +65,7 @@ func rewrite(m *policy.Mitigation, change func(*flowspec.Rule)) {
 }
 
 // widen makes every destination one bit wider.
-func widen(m *policy.Mitigation) {
+func widen(m *record.Mitigation) {
 	m.Cut.Pieces = slices.Clone(m.Cut.Pieces)
 	for i, p := range m.Cut.Pieces {
 		m.Cut.Pieces[i] = netip.PrefixFrom(p.Addr(), max(0, p.Bits()-1)).Masked()
@@ -82,7 +83,7 @@ func widen(m *policy.Mitigation) {
 
 // reviveWithdrawn returns a fault that restores each withdrawn mitigation in the next entry.
 func reviveWithdrawn() func(*codec.Envelope) bool {
-	alive := map[policy.MitigationID]*policy.Mitigation{}
+	alive := map[record.MitigationID]*record.Mitigation{}
 	var back []policy.Change
 	return func(e *codec.Envelope) bool {
 		changed := len(back) > 0
@@ -96,7 +97,7 @@ func reviveWithdrawn() func(*codec.Envelope) bool {
 				case *policy.PutMitigation:
 					alive[c.Mitigation.ID] = c.Mitigation
 				case *policy.EndMitigation:
-					if m := alive[c.ID]; m != nil && c.Cause == policy.EndWithdrawn {
+					if m := alive[c.ID]; m != nil && c.Cause == record.EndWithdrawn {
 						back = append(back, &policy.PutMitigation{Mitigation: m})
 					}
 				}
@@ -123,26 +124,26 @@ func TestPropertyWorldFaults(t *testing.T) {
 			}
 			return withoutChanges(func(c policy.Change) bool {
 				put, narrowed := c.(*policy.PutMitigation)
-				return narrowed && len(put.Mitigation.History) > 0 || isEnd(policy.EndNothingLeft)(c)
+				return narrowed && len(put.Mitigation.History) > 0 || isEnd(record.EndNothingLeft)(c)
 			})(e)
 		}}},
-		{"narrowing after an apply drops a rule", "a re-cut does no less than before", faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
+		{"narrowing after an apply drops a rule", "a re-cut does no less than before", faults{entry: alterMitigations(func(m *record.Mitigation) bool {
 			n := len(m.History)
-			if n == 0 || m.History[n-1].What != policy.EventNarrowed || m.History[n-1].Code != reason.Applied || len(m.Rules) < 2 {
+			if n == 0 || m.History[n-1].What != record.EventNarrowed || m.History[n-1].Code != reason.Applied || len(m.Rules) < 2 {
 				return false
 			}
 			m.Rules = m.Rules[1:]
 			return true
 		})}},
-		{"narrowing after an apply gives each destination the whole rate", "a re-cut does no less than before", faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
+		{"narrowing after an apply gives each destination the whole rate", "a re-cut does no less than before", faults{entry: alterMitigations(func(m *record.Mitigation) bool {
 			n := len(m.History)
-			if n == 0 || m.History[n-1].What != policy.EventNarrowed || m.History[n-1].Code != reason.Applied || len(m.Rules) < 2 || m.Action.Kind != attack.RateLimit {
+			if n == 0 || m.History[n-1].What != record.EventNarrowed || m.History[n-1].Code != reason.Applied || len(m.Rules) < 2 || m.Action.Kind != attack.RateLimit {
 				return false
 			}
 			rewrite(m, func(r *flowspec.Rule) { r.Actions = []flowspec.Action{flowspec.RateLimit(m.Action.Rate)} })
 			return true
 		})}},
-		{"redirects and sources are not revalidated", "nothing protected is aimed at", faults{entry: withoutChanges(isEnd(policy.EndNothingLeft))}},
+		{"redirects and sources are not revalidated", "nothing protected is aimed at", faults{entry: withoutChanges(isEnd(record.EndNothingLeft))}},
 		{"links are not stored", "nothing protected is acted on", faults{entry: alterDocuments(func(d inventory.Document) inventory.Document {
 			if c, ok := d.(*inventory.Customer); ok && len(c.Links) > 0 {
 				cp := *c
@@ -151,12 +152,12 @@ func TestPropertyWorldFaults(t *testing.T) {
 			}
 			return nil
 		})}},
-		{"a destination is two bits too wide", "packets to protected space pass", faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
+		{"a destination is two bits too wide", "packets to protected space pass", faults{entry: alterMitigations(func(m *record.Mitigation) bool {
 			widen(m)
 			widen(m)
 			return true
 		})}},
-		{"a destination is one bit too wide", "nothing is acted on but the customer's own official prefixes", faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
+		{"a destination is one bit too wide", "nothing is acted on but the customer's own official prefixes", faults{entry: alterMitigations(func(m *record.Mitigation) bool {
 			widen(m)
 			return true
 		})}},
@@ -188,11 +189,11 @@ func TestPropertyWorldFaults(t *testing.T) {
 			}
 			return nil
 		})}},
-		{"a rule without an action", "rules are what routers survive", faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
+		{"a rule without an action", "rules are what routers survive", faults{entry: alterMitigations(func(m *record.Mitigation) bool {
 			rewrite(m, func(r *flowspec.Rule) { r.Actions = nil })
 			return m.Action.Kind != attack.RTBH
 		})}},
-		{"a rate that grows when it is shared", "a total rate is not exceeded", faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
+		{"a rate that grows when it is shared", "a total rate is not exceeded", faults{entry: alterMitigations(func(m *record.Mitigation) bool {
 			rewrite(m, func(r *flowspec.Rule) {
 				for i := range r.Actions {
 					r.Actions[i].Rate *= 1.5
@@ -229,38 +230,38 @@ func TestPropertyWorldFaults(t *testing.T) {
 			}
 			return nil
 		})}},
-		{"a further cause widens", "nothing gets wider", faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
+		{"a further cause widens", "nothing gets wider", faults{entry: alterMitigations(func(m *record.Mitigation) bool {
 			if len(m.History) > 0 {
 				widen(m)
 			}
 			return len(m.History) > 0
 		})}},
-		{"rules change without a step", "a pulsing attack does not flap", faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
+		{"rules change without a step", "a pulsing attack does not flap", faults{entry: alterMitigations(func(m *record.Mitigation) bool {
 			if len(m.History) == 0 || len(m.Rules) < 2 {
 				return false
 			}
 			m.Rules = m.Rules[1:]
 			return true
 		})}},
-		{"a hold-down time is cut short", "a pulsing attack does not flap", faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
-			if m.Phase != policy.Ending {
+		{"a hold-down time is cut short", "a pulsing attack does not flap", faults{entry: alterMitigations(func(m *record.Mitigation) bool {
+			if m.Phase != record.Ending {
 				return false
 			}
 			m.EndsAt = m.EndsAt.Add(-m.QuietTime() / 2)
 			return true
 		})}},
 		{"a withdrawn mitigation returns", "what is over stays over", faults{entry: reviveWithdrawn()}},
-		{"nothing expires", "nothing outlives its lifetime", faults{entry: withoutChanges(isEnd(policy.EndExpired))}},
-		{"lifetimes are longer than they were asked for", "nothing outlives its lifetime", faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
+		{"nothing expires", "nothing outlives its lifetime", faults{entry: withoutChanges(isEnd(record.EndExpired))}},
+		{"lifetimes are longer than they were asked for", "nothing outlives its lifetime", faults{entry: alterMitigations(func(m *record.Mitigation) bool {
 			m.Expires = m.Expires.Add(time.Hour)
 			return true
 		})}},
-		{"the end of an attack ends nothing", "after the attack all is clean", faults{entry: withoutChanges(isEnd(policy.EndAttackOver))}},
-		{"one replica stores another lifetime", "same input, same decision", faults{one: alterMitigations(func(m *policy.Mitigation) bool {
+		{"the end of an attack ends nothing", "after the attack all is clean", faults{entry: withoutChanges(isEnd(record.EndAttackOver))}},
+		{"one replica stores another lifetime", "same input, same decision", faults{one: alterMitigations(func(m *record.Mitigation) bool {
 			m.Lifetime += time.Second
 			return true
 		})}},
-		{"one replica stores another reason", "replicas agree", faults{one: alterMitigations(func(m *policy.Mitigation) bool {
+		{"one replica stores another reason", "replicas agree", faults{one: alterMitigations(func(m *record.Mitigation) bool {
 			m.Reason.Text += "."
 			return true
 		})}},
@@ -276,7 +277,7 @@ func TestPropertyWorldFaults(t *testing.T) {
 		{"an incremental set loses a route", "a set made of the one before is the set", faults{wire: func(p *replica) {
 			p.announced.Routes = p.announced.Routes[:max(0, len(p.announced.Routes)-1)]
 		}}},
-		{"a mitigation without rules", "what is promised is done", faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
+		{"a mitigation without rules", "what is promised is done", faults{entry: alterMitigations(func(m *record.Mitigation) bool {
 			m.Rules = nil
 			return true
 		})}},

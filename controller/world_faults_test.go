@@ -6,6 +6,7 @@ import (
 
 	"github.com/tidegate/tidegate/controller/internal/codec"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // withoutChanges returns a fault that removes from each entry the changes that match the given
@@ -22,7 +23,7 @@ func withoutChanges(gone func(policy.Change) bool) func(*codec.Envelope) bool {
 }
 
 // isEnd returns a function that reports whether a change ends a mitigation with the given cause.
-func isEnd(cause policy.EndCause) func(policy.Change) bool {
+func isEnd(cause record.EndCause) func(policy.Change) bool {
 	return func(c policy.Change) bool {
 		end, ok := c.(*policy.EndMitigation)
 		return ok && end.Cause == cause

@@ -11,11 +11,11 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // inventoryModel is the simulation's own copy of the accepted documents, in plain maps and lists.
@@ -543,7 +543,7 @@ func (w *world) changeDocuments() {
 
 // anyActive returns a random active mitigation. It returns nil if there is none, or if the chosen
 // one has no destinations.
-func (w *world) anyActive() *policy.Mitigation {
+func (w *world) anyActive() *record.Mitigation {
 	all := slices.Collect(w.newest().Active())
 	if len(all) == 0 {
 		return nil

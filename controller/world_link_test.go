@@ -4,11 +4,11 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/links"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // addBlackholePolicyAndMoves adds a policy that blackholes the targets of some vectors, and records
@@ -36,7 +36,7 @@ func (w *world) move(c *inventory.Customer) {
 func (sc *scene) checkMovedCustomersReachable() error {
 	for _, m := range sc.unchecked() {
 		old := sc.before[m.ID]
-		if m.Origin != policy.FromPolicy || !m.TakesAll() || m.ApprovedBy != "" || old != nil && old.TakesAll() {
+		if m.Origin != record.FromPolicy || !m.TakesAll() || m.ApprovedBy != "" || old != nil && old.TakesAll() {
 			continue
 		}
 		for _, at := range sc.oracle.moved[m.Customer] {

@@ -6,11 +6,11 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/schedule"
 )
 
@@ -18,12 +18,12 @@ import (
 // verdicts, and tracks until when each mitigation may be announced, which attacks keep it active,
 // and how long it may remain after they end.
 type oracle struct {
-	records      map[policy.MitigationID]*mitigationRecord
-	byAttack     map[schedule.AttackKey]policy.MitigationID
+	records      map[record.MitigationID]*mitigationRecord
+	byAttack     map[schedule.AttackKey]record.MitigationID
 	restrictions restrictions
 	ongoing      map[schedule.AttackKey]bool // attacks that were reported and have not ended
-	pending      map[policy.MitigationID]*pendingMitigation
-	orders       map[policy.ApprovalID]*waitingOrder
+	pending      map[record.MitigationID]*pendingMitigation
+	orders       map[record.ApprovalID]*waitingOrder
 	signals      map[schedule.AttackKey][]timedSignal // recent signals of each attack since its last end
 	starts       []policyAction                       // automatic starts and steps
 	conduct      map[string]*detectorHistory
@@ -64,7 +64,7 @@ type mitigationRecord struct {
 	approved        time.Time        // time of the latest approval
 	breakGlassUntil time.Time        // latest expiry if an approval was bypassed, otherwise zero
 	longer          time.Duration    // longer lifetime that awaits approval
-	longerBy        policy.Principal // requester of that lifetime
+	longerBy        record.Principal // requester of that lifetime
 	reported        []netip.Prefix   // all targets reported for it
 	reportedInexact bool             // whether reported no longer matches its targets, as after narrowing
 	space           float64          // its destinations as a fraction of the address space
@@ -78,8 +78,8 @@ type mitigationRecord struct {
 
 func newOracle() *oracle {
 	return &oracle{
-		records: map[policy.MitigationID]*mitigationRecord{}, byAttack: map[schedule.AttackKey]policy.MitigationID{}, restrictions: restrictions{quarantined: map[string]time.Time{}}, ongoing: map[schedule.AttackKey]bool{},
-		pending: map[policy.MitigationID]*pendingMitigation{}, orders: map[policy.ApprovalID]*waitingOrder{}, signals: map[schedule.AttackKey][]timedSignal{}, conduct: map[string]*detectorHistory{},
+		records: map[record.MitigationID]*mitigationRecord{}, byAttack: map[schedule.AttackKey]record.MitigationID{}, restrictions: restrictions{quarantined: map[string]time.Time{}}, ongoing: map[schedule.AttackKey]bool{},
+		pending: map[record.MitigationID]*pendingMitigation{}, orders: map[record.ApprovalID]*waitingOrder{}, signals: map[schedule.AttackKey][]timedSignal{}, conduct: map[string]*detectorHistory{},
 		moved: map[inventory.CustomerID][]netip.Prefix{}, lastFull: map[string]time.Time{},
 	}
 }
@@ -125,7 +125,7 @@ func (k *mitigationRecord) holdDown() time.Duration {
 // violates an invariant.
 func (k *oracle) recordWrite(w *world, o *queuedWrite) error {
 	v := o.out.Decision.Verdict
-	if v.Kind == policy.Mitigated || v.Kind == policy.Ended || v.Kind == policy.AwaitsApproval {
+	if v.Kind == record.Mitigated || v.Kind == record.Ended || v.Kind == record.AwaitsApproval {
 		k.restrictions.recordRequest(o.cmd.Request, w.logTime())
 	}
 	if o.out.Repeated {
@@ -137,10 +137,10 @@ func (k *oracle) recordWrite(w *world, o *queuedWrite) error {
 	if r, ok := o.cmd.Request.(*decide.ApproveRequest); ok && (v.Reason.Code == reason.Approved || v.Reason.Code == reason.BreakGlass) {
 		return k.recordApproval(w, o.cmd.By, r, v)
 	}
-	if v.Kind == policy.AwaitsApproval {
+	if v.Kind == record.AwaitsApproval {
 		k.recordPending(w, o)
 	}
-	if v.Kind != policy.Mitigated {
+	if v.Kind != record.Mitigated {
 		return nil
 	}
 	switch r := o.cmd.Request.(type) {
@@ -174,18 +174,18 @@ func (k *oracle) recordWrite(w *world, o *queuedWrite) error {
 
 // recordVerdict updates the oracle with the verdict on a signal, and returns an error if the
 // verdict violates an invariant.
-func (k *oracle) recordVerdict(w *world, s *attack.Signal, v policy.Verdict) error {
+func (k *oracle) recordVerdict(w *world, s *attack.Signal, v record.Verdict) error {
 	key := schedule.AttackKey{Source: s.Source, AttackID: s.AttackID}
 	k.recordSignal(w, key, s, v)
 	standsDown := v.Reason.Code == reason.NoSafeRule || v.Reason.Code == reason.Doubtful
-	if v.Kind == policy.Ended || standsDown {
+	if v.Kind == record.Ended || standsDown {
 		k.detachAttack(w, key, 0)
 		return nil
 	}
-	if v.Kind == policy.AwaitsApproval {
+	if v.Kind == record.AwaitsApproval {
 		return k.recordPendingSignal(w, s, v.Mitigation)
 	}
-	if v.Mitigation == 0 || v.Kind != policy.Mitigated && v.Kind != policy.Merged {
+	if v.Mitigation == 0 || v.Kind != record.Mitigated && v.Kind != record.Merged {
 		late := v.Reason.Code == reason.Stale || v.Reason.Code == reason.SourceQuarantined
 		if rec := k.records[v.Mitigation]; rec != nil && late && s.Kind != attack.SignalEnd && !s.Drill {
 			// The signal still shows that the attack continues.
@@ -245,11 +245,11 @@ func (k *oracle) recordVerdict(w *world, s *attack.Signal, v policy.Verdict) err
 	if v.Reason.Code != reason.Mitigated {
 		return k.checkNarrows(w, rec, m, s)
 	}
-	for _, check := range [...]func(*world, *attack.Signal, policy.Verdict, *policy.Mitigation) error{
-		func(w *world, s *attack.Signal, _ policy.Verdict, m *policy.Mitigation) error {
+	for _, check := range [...]func(*world, *attack.Signal, record.Verdict, *record.Mitigation) error{
+		func(w *world, s *attack.Signal, _ record.Verdict, m *record.Mitigation) error {
 			return w.checkMatchesAttack(s, m)
 		},
-		func(w *world, s *attack.Signal, _ policy.Verdict, m *policy.Mitigation) error {
+		func(w *world, s *attack.Signal, _ record.Verdict, m *record.Mitigation) error {
 			return w.checkNeedsNoApproval(m, s.Source)
 		},
 		(*world).checkQuorum, (*world).checkConfidence, (*world).checkStartRate, (*world).checkAggregate,
@@ -263,7 +263,7 @@ func (k *oracle) recordVerdict(w *world, s *attack.Signal, v policy.Verdict) err
 
 // detachAttack removes an attack from the causes of its mitigation, unless that is the mitigation
 // with the given ID.
-func (k *oracle) detachAttack(w *world, key schedule.AttackKey, but policy.MitigationID) {
+func (k *oracle) detachAttack(w *world, key schedule.AttackKey, but record.MitigationID) {
 	id := k.byAttack[key]
 	rec := k.records[id]
 	if rec == nil || id == but {
@@ -277,7 +277,7 @@ func (k *oracle) detachAttack(w *world, key schedule.AttackKey, but policy.Mitig
 
 // checkMatchesAttack checks that a new mitigation matches the packets that the signal describes, at
 // the targets that may be mitigated.
-func (w *world) checkMatchesAttack(s *attack.Signal, m *policy.Mitigation) error {
+func (w *world) checkMatchesAttack(s *attack.Signal, m *record.Mitigation) error {
 	if m.Policy == proposalPolicy { // checked by checkMatchesProposal
 		return nil
 	}

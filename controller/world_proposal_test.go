@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 const (
@@ -58,7 +59,7 @@ func (w *world) propose(v *view, s *attack.Signal) {
 
 // checkMatchesProposal checks a mitigation that a signal with a proposal started. The proposal must
 // improve delivery, and the rules must stay within its matches and its rate limit.
-func (w *world) checkMatchesProposal(s *attack.Signal, v policy.Verdict, m *policy.Mitigation) error {
+func (w *world) checkMatchesProposal(s *attack.Signal, v record.Verdict, m *record.Mitigation) error {
 	p := s.Proposal
 	if p == nil || v.Reason.Code != reason.Mitigated {
 		return nil

@@ -6,11 +6,11 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // restrictions is the oracle's model of the freeze and the quarantines. Automatic quarantines are
@@ -86,7 +86,7 @@ func (w *world) services(c *inventory.Customer) (out []attack.Service) {
 
 // checkStartAllowed checks that a policy did not start or revive a mitigation during a freeze, for
 // a quarantined detector, or for a customer that opted out of automatic mitigation.
-func (w *world) checkStartAllowed(s *attack.Signal, v policy.Verdict, m *policy.Mitigation) error {
+func (w *world) checkStartAllowed(s *attack.Signal, v record.Verdict, m *record.Mitigation) error {
 	const name = "what is held back does not start"
 	now := w.logTime()
 	if v.Reason.Code != reason.Mitigated && v.Reason.Code != reason.Revived {
@@ -142,7 +142,7 @@ func (sc *scene) checkServicesPass() error {
 
 // checkServiceNotMatched returns an error if r matches a packet to the service s at an address in
 // p.
-func (sc *scene) checkServiceNotMatched(name string, m *policy.Mitigation, r *flowspec.Rule, s *attack.Service, p netip.Prefix) error {
+func (sc *scene) checkServiceNotMatched(name string, m *record.Mitigation, r *flowspec.Rule, s *attack.Service, p netip.Prefix) error {
 	if m.Action.Kind == attack.RTBH && !m.Action.GivesUp() && s.Protocol != 17 {
 		// The simulation's only upstream class is UDP.
 		return nil
@@ -193,7 +193,7 @@ func (sc *scene) checkOperatorShare() error {
 	for m := range sc.s.Active() {
 		total++
 		if sc.before[m.ID] == nil {
-			if m.Origin == policy.FromOperator {
+			if m.Origin == record.FromOperator {
 				return nil
 			}
 			began = true

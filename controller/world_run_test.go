@@ -11,7 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // Flags that replay one simulation or run more of them.
@@ -80,7 +80,7 @@ func TestSimulationIsDeterministic(t *testing.T) {
 	// A replay up to the violating step must fail at exactly that step.
 	// The fault removes every expiry from the log, which violates the lifetime invariant.
 	fault := func() faults {
-		return faults{entry: withoutChanges(isEnd(policy.EndExpired)), only: "nothing outlives its lifetime"}
+		return faults{entry: withoutChanges(isEnd(record.EndExpired)), only: "nothing outlives its lifetime"}
 	}
 	broke, err := runWorld(seed, 0, fault())
 	if !breaks(err, "nothing outlives its lifetime") {

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestPropertyWorldScrubberFaults injects one fault at a time into simulations with scrubbers, and
@@ -18,7 +18,7 @@ func TestPropertyWorldScrubberFaults(t *testing.T) {
 		return func(r *scrubberReport) {
 			for i := range r.checks {
 				if r.checks[i].Problem = text; text != "" {
-					r.checks[i].Count = policy.FailedChecks
+					r.checks[i].Count = record.FailedChecks
 				}
 			}
 		}
@@ -27,7 +27,7 @@ func TestPropertyWorldScrubberFaults(t *testing.T) {
 		name, invariant string
 		fault           faults
 	}{
-		{"a redirect takes its whole target", "nothing protected is acted on", faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
+		{"a redirect takes its whole target", "nothing protected is acted on", faults{entry: alterMitigations(func(m *record.Mitigation) bool {
 			if m.Action.Scrubber == "" || len(m.Rules) == 0 || len(m.Cut.Exempt) == 0 {
 				return false
 			}
@@ -38,7 +38,7 @@ func TestPropertyWorldScrubberFaults(t *testing.T) {
 		{"every check succeeds", leavesFailed, faults{probe: problem("")}},
 		{"every check fails", usesRecovered, faults{probe: problem("timeout")}},
 		{"no load is reported", notOverloaded, faults{probe: func(r *scrubberReport) { r.rates = nil }}},
-		{"a fallback has no rules", keepsFallback, faults{entry: alterMitigations(func(m *policy.Mitigation) bool {
+		{"a fallback has no rules", keepsFallback, faults{entry: alterMitigations(func(m *record.Mitigation) bool {
 			m.Rules = nil
 			return m.Diversion.Standby.Code != ""
 		})}},

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/schedule"
 )
 
@@ -38,7 +38,7 @@ type appliance struct {
 	since  time.Duration
 	// withinAt is the last time at which the load was within the capacity.
 	withinAt time.Duration
-	rates    map[policy.MitigationID]flowspec.BytesPerSecond // attack rate of each diversion
+	rates    map[record.MitigationID]flowspec.BytesPerSecond // attack rate of each diversion
 }
 
 func (a *appliance) document() *inventory.Scrubber {
@@ -65,7 +65,7 @@ func (w *world) addScrubbers() {
 		{name: "hop", target: inventory.ScrubberTarget{NextHop: netip.MustParseAddr("192.0.2.100")}},
 	}
 	for i, a := range w.scrubbers {
-		a.rates = map[policy.MitigationID]flowspec.BytesPerSecond{}
+		a.rates = map[record.MitigationID]flowspec.BytesPerSecond{}
 		w.applyDocuments(a.document())
 		ladder := []inventory.Step{{Action: w.action()}, {Action: attack.Scrub(a.name), After: time.Minute}, {Action: attack.Action{Kind: attack.RTBH}, After: 20 * time.Minute}}
 		p := &inventory.Policy{Name: "scrub-" + a.name, Priority: 100 + i, Ladder: ladder[:2+r.IntN(2)], Quiet: w.quiet(), Lifetime: w.lifetime()}
@@ -117,7 +117,7 @@ func (w *world) probe() {
 	report := &scrubberReport{at: now}
 	for _, a := range w.scrubbers {
 		lasts := w.observedFor(a.since)
-		check := policy.ScrubberCheck{Name: a.name, URL: healthURL, Count: 1 + int(lasts/(2*time.Second)), Since: now.Add(-lasts), At: now}
+		check := record.ScrubberCheck{Name: a.name, URL: healthURL, Count: 1 + int(lasts/(2*time.Second)), Since: now.Add(-lasts), At: now}
 		if a.down {
 			check.Problem = "timeout"
 		}
@@ -129,7 +129,7 @@ func (w *world) probe() {
 			if a.rates[m.ID] == 0 {
 				a.rates[m.ID] = scrubberCapacity * pick[flowspec.BytesPerSecond](w.r, 0.01, 0.01, 0.1, 0.1, 0.3, 0.6, 1.2)
 			}
-			report.rates = append(report.rates, policy.DiversionRate{ID: m.ID, Rate: a.rates[m.ID]})
+			report.rates = append(report.rates, record.DiversionRate{ID: m.ID, Rate: a.rates[m.ID]})
 		}
 	}
 	if w.fault.probe != nil {
@@ -142,7 +142,7 @@ func (w *world) probe() {
 // mitigation ended when its scrubber became unavailable.
 func (w *world) recordReplayedSignals(b *batch) error {
 	for was := range b.base.Diversions() {
-		for _, c := range was.AllCauses(b.base) {
+		for _, c := range b.base.AllCauses(was) {
 			k := schedule.AttackKey{Source: c.Source, AttackID: c.AttackID}
 			last, ok := b.batchCache.Get(k)
 			said := w.oracle.signals[k]
@@ -193,7 +193,7 @@ func (sc *scene) checkScrubbers() error {
 		} else if sc.hasLeader && sc.w.observedFor(a.withinAt) > scrubberSlack {
 			return broken(notOverloaded, "scrubber %s receives %s and has been above its capacity since %s", a.name, load, a.withinAt)
 		}
-		if d != nil && sc.hasLeader && !a.down && lasts > scrubberHoldDown+scrubberSlack && sc.s.ScrubberReport(d, sc.now).State == policy.ScrubberDown {
+		if d != nil && sc.hasLeader && !a.down && lasts > scrubberHoldDown+scrubberSlack && sc.s.ScrubberReport(d, sc.now).State == record.ScrubberDown {
 			return broken(usesRecovered, "scrubber %s counts as down after %s of successful checks", a.name, lasts)
 		}
 	}
@@ -202,12 +202,12 @@ func (sc *scene) checkScrubbers() error {
 
 // leaderMoved reports whether the leader, rather than a document change, took a mitigation off its
 // scrubber.
-func leaderMoved(old, m *policy.Mitigation) bool {
+func leaderMoved(old, m *record.Mitigation) bool {
 	if old.Diversion.Scrubber == "" || m == old {
 		return false
 	}
-	return m.EndedBy == "node/leader" || slices.ContainsFunc(m.History, func(ev policy.Event) bool {
-		return ev.Index > old.Changed && ev.What == policy.EventFellBack && ev.By == "node/leader"
+	return m.EndedBy == "node/leader" || slices.ContainsFunc(m.History, func(ev record.Event) bool {
+		return ev.Index > old.Changed && ev.What == record.EventFellBack && ev.By == "node/leader"
 	})
 }
 
@@ -223,7 +223,7 @@ func (sc *scene) checkFallback() error {
 		if was != "" && m.DivertedTo(old.Diversion.Scrubber) {
 			sc.w.count["returned"]++
 		}
-		if was != "" || is == "" && m.End != policy.EndNothingLeft || sc.documentsChanged {
+		if was != "" || is == "" && m.End != record.EndNothingLeft || sc.documentsChanged {
 			continue
 		}
 		want := old.Diversion.Fallback

@@ -12,8 +12,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // A story is the record of one simulation's decisions. The golden file covers the first storySteps
@@ -100,7 +100,7 @@ func (w *world) fact(format string, args ...any) {
 
 // recordVerdictFact adds a verdict to the story. It omits repetitions, which change nothing and
 // make up most verdicts.
-func (w *world) recordVerdictFact(who string, v policy.Verdict) {
+func (w *world) recordVerdictFact(who string, v record.Verdict) {
 	if v.Reason.Code != reason.Repetition {
 		w.fact("%s: %s M%d", who, v.Reason.Code, v.Mitigation)
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/schedule"
 )
 
@@ -110,7 +111,7 @@ type faults struct {
 	set    func(*wanted.Set)          // alters the desired set that the checks see
 	wire   func(*replica)             // alters the routes that a node announces
 	signal func(*attack.Signal)       // alters a signal before the leader receives it
-	load   func(*policy.LinkLoad)
+	load   func(*record.LinkLoad)
 	probe  func(*scrubberReport)
 	only   string // if set, violations of other invariants are ignored
 	// The field latest injects no fault. It enables the highest cluster level, source prefixes in
@@ -205,10 +206,10 @@ func (w *world) newReplica(name string) *replica {
 	log := slog.New(slog.DiscardHandler)
 	p := &replica{w: w, name: name, skew: time.Duration(w.r.IntN(240)-120) * time.Second}
 	elapsed := func() wanted.Instant { return wanted.Instant(w.now) }
-	p.tracker = &syncTracker{elapsed: elapsed, lease: worldLease, isLatestCommit: func(uint64, policy.Index) bool { return !p.paused }}
+	p.tracker = &syncTracker{elapsed: elapsed, lease: worldLease, isLatestCommit: func(uint64, record.Index) bool { return !p.paused }}
 	p.tracker.wall = func() time.Time { return worldEpoch().Add(w.now + p.skew) }
 	p.fsm = newFSM(log, w.packer, p.tracker.onApplied)
-	p.rec = &reconciler{log: log, fsm: p.fsm, tracker: p.tracker, elapsed: elapsed, deadlines: map[policy.MitigationID]mitigationDeadline{}}
+	p.rec = &reconciler{log: log, fsm: p.fsm, tracker: p.tracker, elapsed: elapsed, deadlines: map[record.MitigationID]mitigationDeadline{}}
 	p.decider = &decider{
 		log: log, fsm: p.fsm, tracker: p.tracker, queue: newQueue(0), packer: w.packer, elapsed: elapsed, leaseEvery: 10 * time.Minute, member: "node/leader",
 	}
@@ -486,13 +487,13 @@ func (w *world) deliver() {
 		if l.leaderChunk != nil {
 			continue
 		}
-		by := policy.Principal("detector/" + l.sig.Source)
+		by := record.Principal("detector/" + l.sig.Source)
 		one := func() *signalChunk {
 			sig := l.sig
 			if w.fault.signal != nil {
 				w.fault.signal(&sig)
 			}
-			return &signalChunk{by: by, signals: []attack.Signal{sig}, verdicts: make([]policy.Verdict, 1), done: make(chan struct{})}
+			return &signalChunk{by: by, signals: []attack.Signal{sig}, verdicts: make([]record.Verdict, 1), done: make(chan struct{})}
 		}
 		l.leaderChunk = one()
 		w.leader.session.chunks = append(w.leader.session.chunks, l.leaderChunk)
@@ -674,7 +675,7 @@ func (w *world) recordResponses(b *batch) error {
 		v := l.leaderChunk.verdicts[0]
 		w.count[string(v.Reason.Code)]++
 		w.recordVerdictFact(fmt.Sprint(l.sig.Source, " ", l.sig.AttackID, " #", l.sig.Seq), v)
-		if v.Reason.Code != reason.Repetition || v.Kind != policy.Merged {
+		if v.Reason.Code != reason.Repetition || v.Kind != record.Merged {
 			w.note("%s %q #%d %s %v %s: %s", l.sig.Source, l.sig.AttackID, l.sig.Seq, signalWord(l.sig.Kind), l.sig.Targets, l.sig.Vector, v.Reason.Text)
 		}
 		if err := w.oracle.recordVerdict(w, &l.sig, v); w.fault.isFatal(err) {
@@ -690,7 +691,7 @@ func signalWord(k attack.SignalKind) string {
 }
 
 // submit queues a write for the leader. Without a leader, it drops the write and returns nil.
-func (w *world) submit(by policy.Principal, r decide.Request) *queuedWrite {
+func (w *world) submit(by record.Principal, r decide.Request) *queuedWrite {
 	if w.leader == nil {
 		return nil
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/controller/internal/codec"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestPropertyWorldUpstreamRequests checks the invariants while 100,000 random operator requests
@@ -66,7 +67,7 @@ func TestPropertyWorldUpstreamFaults(t *testing.T) {
 		name, invariant string
 		fault           faults
 	}{
-		{"an upstream blackhole is one bit too wide", "a provider is asked for single addresses of customers", faults{latest: true, entry: alterMitigations(func(m *policy.Mitigation) bool {
+		{"an upstream blackhole is one bit too wide", "a provider is asked for single addresses of customers", faults{latest: true, entry: alterMitigations(func(m *record.Mitigation) bool {
 			widen(m)
 			return m.Action.Upstreams != ""
 		})}},
@@ -81,7 +82,7 @@ func TestPropertyWorldUpstreamFaults(t *testing.T) {
 			}
 			return nil
 		})}},
-		{"a blackhole is lifted too early", "a provider is asked for as long as it takes", faults{latest: true, entry: alterMitigations(func(m *policy.Mitigation) bool {
+		{"a blackhole is lifted too early", "a provider is asked for as long as it takes", faults{latest: true, entry: alterMitigations(func(m *record.Mitigation) bool {
 			m.Hold.Until = m.Hold.Until.Add(-20 * time.Minute)
 			return m.Hold.For > 0 && m.Action.Upstreams != ""
 		})}},
@@ -89,14 +90,14 @@ func TestPropertyWorldUpstreamFaults(t *testing.T) {
 			for _, it := range e.Items {
 				for i, c := range it.Changes {
 					put, ok := c.(*policy.PutMitigation)
-					if ok && put.Mitigation.Phase == policy.Ending && put.Mitigation.Step > 0 && put.Mitigation.Action.Upstreams != "" {
-						it.Changes[i], changed = &policy.EndMitigation{ID: put.Mitigation.ID, Cause: policy.EndSuperseded, Note: "the attack moved"}, true
+					if ok && put.Mitigation.Phase == record.Ending && put.Mitigation.Step > 0 && put.Mitigation.Action.Upstreams != "" {
+						it.Changes[i], changed = &policy.EndMitigation{ID: put.Mitigation.ID, Cause: record.EndSuperseded, Note: "the attack moved"}, true
 					}
 				}
 			}
 			return changed
 		}}},
-		{"every link is full", "a provider is asked by itself only while its link is full", faults{latest: true, load: func(l *policy.LinkLoad) { l.Rate = worldCapacity }}},
+		{"every link is full", "a provider is asked by itself only while its link is full", faults{latest: true, load: func(l *record.LinkLoad) { l.Rate = worldCapacity }}},
 		{"a node that is alone forgets its lease", "the last node ends everything", faults{latest: true, wire: func(p *replica) { p.announced.LeaseUntil += wanted.Instant(24 * time.Hour) }}},
 	} {
 		t.Run(row.name, func(t *testing.T) { expectViolation(t, row.invariant, row.fault) })

@@ -9,10 +9,10 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 const (
@@ -79,7 +79,7 @@ func (w *world) reportLinkLoad(name string, share float64) {
 	if w.leader == nil {
 		return
 	}
-	load := policy.LinkLoad{Upstream: name, Rate: worldCapacity * flowspec.BytesPerSecond(share), At: w.logTime(), Source: "flows"}
+	load := record.LinkLoad{Upstream: name, Rate: worldCapacity * flowspec.BytesPerSecond(share), At: w.logTime(), Source: "flows"}
 	if w.fault.load != nil {
 		w.fault.load(&load)
 	}
@@ -96,7 +96,7 @@ func (w *world) reportLinkLoad(name string, share float64) {
 // the same targets as an existing one. It reports whether a start was submitted to a leader.
 func (w *world) askProvider() bool {
 	r := w.r
-	var asked []*policy.Mitigation
+	var asked []*record.Mitigation
 	for m := range w.newest().Active() {
 		if m.Action.Upstreams != "" {
 			asked = append(asked, m)
@@ -132,7 +132,7 @@ func routeGroupOf(d *inventory.Router) string {
 }
 
 // routerReceives reports whether router d receives the routes of m.
-func (l *inventoryModel) routerReceives(d *inventory.Router, m *policy.Mitigation) bool {
+func (l *inventoryModel) routerReceives(d *inventory.Router, m *record.Mitigation) bool {
 	switch {
 	case m.Action.Upstreams != "":
 		return slices.ContainsFunc(m.Action.Upstream(), func(service string) bool { return l.reaches(d.Name, service) })
@@ -202,7 +202,7 @@ func (sc *scene) checkUpstreamRequests() error {
 			}
 		}
 	}
-	want := map[request]policy.MitigationID{}
+	want := map[request]record.MitigationID{}
 	for m := range sc.s.Active() {
 		for _, service := range m.Action.Upstream() {
 			for _, d := range sc.model.routers {
@@ -263,7 +263,7 @@ func (sc *scene) checkUpstreamRouteLimit() error {
 func (sc *scene) checkUpstreamNeedsFullLink() error {
 	for m := range sc.s.Active() {
 		old, rec := sc.before[m.ID], sc.oracle.records[m.ID]
-		if m.Origin != policy.FromPolicy || m.Action.Upstreams == "" || old != nil && old.Action.Upstreams != "" || rec != nil && rec.approved.Equal(sc.now) {
+		if m.Origin != record.FromPolicy || m.Action.Upstreams == "" || old != nil && old.Action.Upstreams != "" || rec != nil && rec.approved.Equal(sc.now) {
 			continue
 		}
 		sc.w.count["asked upstream"]++
@@ -281,7 +281,7 @@ func (sc *scene) checkUpstreamNeedsFullLink() error {
 // checkUpstreamStep is the part of checkNoFlapping for steps to and from an upstream blackhole. The
 // blackhole is held for 30 minutes and then lifted for a 5-minute probe. If the link fills during
 // the probe, the next hold is twice as long.
-func (sc *scene) checkUpstreamStep(m, old *policy.Mitigation, rec *mitigationRecord) error {
+func (sc *scene) checkUpstreamStep(m, old *record.Mitigation, rec *mitigationRecord) error {
 	const name = "a provider is asked for as long as it takes"
 	waited, again := sc.now.Sub(rec.stepAt), sc.now.Sub(rec.liftedAt) < worldProbe
 	switch {
@@ -321,7 +321,7 @@ func (sc *scene) checkHoldSurvivesAttackMove() error {
 
 // recordUpstreamStep records a step to or from an upstream blackhole. The hold extends the
 // mitigation beyond the lifetime that its reports give it.
-func (k *mitigationRecord) recordUpstreamStep(w *world, old, m *policy.Mitigation) {
+func (k *mitigationRecord) recordUpstreamStep(w *world, old, m *record.Mitigation) {
 	switch {
 	case w.checks.documentsChanged && m.Action.Upstreams == "" && m.Hold.For == 0:
 		// Not a probe: a document change removed the upstream.

@@ -11,11 +11,12 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // Command is one write request, with its author and reason.
 type Command struct {
-	By     policy.Principal
+	By     record.Principal
 	Reason string
 	// RequestID is the idempotency key. If it is empty, a repeated command is not recognised.
 	RequestID policy.RequestID
@@ -28,7 +29,7 @@ type Command struct {
 }
 
 // entry returns the policy.Entry with which cmd is decided at the given index and time.
-func (cmd *Command) entry(index policy.Index, at time.Time) policy.Entry {
+func (cmd *Command) entry(index record.Index, at time.Time) policy.Entry {
 	return policy.Entry{Index: index, At: at, By: cmd.By, Reason: cmd.Reason, RequestID: cmd.RequestID}
 }
 
@@ -37,7 +38,7 @@ type Outcome struct {
 	Decision decide.Decision
 	// Index is the index of the entry that records the decision. If there is no such entry, it is
 	// the index of the State on which the write was decided.
-	Index policy.Index
+	Index record.Index
 	// Repeated is true if the write was already executed under the same request ID. Decision then
 	// holds only the verdict and the mitigations.
 	Repeated bool
@@ -105,8 +106,8 @@ func (c *Controller) enqueueAndWait(ctx context.Context, w *queuedWrite) (Outcom
 // Report decides signals and returns their verdicts in the same order. It fails with a
 // NotLeaderError on a follower. A signal gets the verdict Retry if its source has too many signals
 // queued, or if leadership was lost while it was being decided.
-func (c *Controller) Report(ctx context.Context, by policy.Principal, signals []attack.Signal) ([]policy.Verdict, error) {
-	verdicts := make([]policy.Verdict, len(signals))
+func (c *Controller) Report(ctx context.Context, by record.Principal, signals []attack.Signal) ([]record.Verdict, error) {
+	verdicts := make([]record.Verdict, len(signals))
 	var waiting []*signalChunk
 	for from := 0; from < len(signals); from += maxChunkSignals {
 		to := min(from+maxChunkSignals, len(signals))
@@ -118,7 +119,7 @@ func (c *Controller) Report(ctx context.Context, by policy.Principal, signals []
 		if !room {
 			c.metrics.countShedSignals(by, len(signals)-from)
 			for i := range verdicts[from:] {
-				verdicts[from+i] = policy.Verdict{Kind: policy.Retry, RetryAfter: retryAfter, Reason: reason.Reason{
+				verdicts[from+i] = record.Verdict{Kind: record.Retry, RetryAfter: retryAfter, Reason: reason.Reason{
 					Code: reason.Overload, Text: fmt.Sprintf("%d signals from %s are already queued: send this signal again later", c.cfg.QueueLength, by),
 				}}
 			}
@@ -187,7 +188,7 @@ func (c *Controller) logBreakGlass(before, now *policy.State) {
 		c.metrics.breakGlass.Inc()
 		by, why := m.By, m.Reason.Text
 		for _, ev := range m.History {
-			if ev.What == policy.EventBreakGlass {
+			if ev.What == record.EventBreakGlass {
 				by, why = ev.By, ev.Text
 			}
 		}
@@ -223,7 +224,7 @@ func (r *reconciler) logFreezeAndQuarantines(now *policy.State) {
 	if before.QuarantineCount() == 0 && now.QuarantineCount() == 0 {
 		return
 	}
-	previous := map[string]policy.Quarantine{}
+	previous := map[string]record.Quarantine{}
 	for q := range before.Quarantines() {
 		previous[q.Source] = q
 	}

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestQualifyCommand checks that every check of "router qualify" has the outcome "exact" on the
@@ -79,5 +79,5 @@ func TestInterruptedQualifyLeavesNoTestRules(t *testing.T) {
 	s.members[0].process.Kill()
 	s.members[1].process.Kill()
 	s.waitTestRules(true, waitTimeout)
-	s.waitTestRules(false, policy.TestRuleLifetime+waitTimeout/4)
+	s.waitTestRules(false, record.TestRuleLifetime+waitTimeout/4)
 }

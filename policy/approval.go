@@ -3,78 +3,20 @@ package policy
 import (
 	"fmt"
 	"iter"
+	"math"
 	"slices"
-	"time"
 
-	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/policy/inventory"
-	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/table"
 )
 
-// AskKind identifies the operation on a mitigation that awaits approval.
-type AskKind string
-
-// The kinds of PendingApproval.
-const (
-	AskStart  AskKind = "start"  // the mitigation is Pending
-	AskStep   AskKind = "step"   // the next escalation step
-	AskRelax  AskKind = "relax"  // de-escalation by one step, in phase Ending
-	AskExtend AskKind = "extend" // a longer lifetime
-)
-
-// PendingApproval describes one operation on a mitigation that awaits approval. No part of the
-// operation is applied until it is approved.
-type PendingApproval struct {
-	Kind AskKind // empty if nothing awaits approval
-	// Step is the index of the requested step in Mitigation.Ladder. It applies to AskStep and
-	// AskRelax.
-	Step int
-	// Lifetime is the requested lifetime, counted from the approval. It is set for AskExtend, and
-	// for a change that specifies a lifetime.
-	Lifetime time.Duration
-	Why      reason.Reason
-	By       Principal // the requester
-	At       time.Time
-	Until    time.Time // expiry time of the request
-}
-
-// DescribeApproval returns a short description of the operation on m that the approval request a
-// asks for.
-func (m *Mitigation) DescribeApproval(a PendingApproval) string {
-	switch a.Kind {
-	case AskStart:
-		return fmt.Sprintf("the start with %s", format.Plural(len(m.Rules), m.Action.RouteWord()))
-	case AskStep, AskRelax:
-		if a.Step >= 0 && a.Step < len(m.Ladder) {
-			return fmt.Sprintf("step %d of %d, %s", a.Step+1, len(m.Ladder), m.Ladder[a.Step].Action)
-		}
-	case AskExtend:
-		return fmt.Sprintf("a lifetime of %s from the approval on", reason.Span(a.Lifetime))
-	}
-	return "nothing"
-}
-
-// Asked returns a short description of the operation on m that awaits approval.
-func (m *Mitigation) Asked() string { return m.DescribeApproval(m.Awaits) }
-
-// CapByBreakGlass returns t, or m.BreakGlassUntil if that is set and earlier than t.
-func (m *Mitigation) CapByBreakGlass(t time.Time) time.Time {
-	if !m.BreakGlassUntil.IsZero() && t.After(m.BreakGlassUntil) {
-		return m.BreakGlassUntil
-	}
-	return t
-}
-
-// BreakGlass reports whether a required approval was bypassed for m.
-func (m *Mitigation) BreakGlass() bool { return !m.BreakGlassUntil.IsZero() }
-
 // Pending yields the mitigations whose start awaits approval, in ID order.
-func (s *State) Pending() iter.Seq[*Mitigation] { return unwrapMitigations(s.pending.Values()) }
+func (s *State) Pending() iter.Seq[*record.Mitigation] { return unwrapMitigations(s.pending.Values()) }
 
 // PendingOf yields the mitigations of a customer whose start awaits approval, in ID order.
-func (s *State) PendingOf(c inventory.CustomerID) iter.Seq[*Mitigation] {
-	return func(yield func(*Mitigation) bool) {
+func (s *State) PendingOf(c inventory.CustomerID) iter.Seq[*record.Mitigation] {
+	return func(yield func(*record.Mitigation) bool) {
 		for m := range s.Pending() {
 			if m.Customer == c && !yield(m) {
 				return
@@ -91,11 +33,15 @@ func (s *State) PendingCount() int { return s.pending.N }
 func (s *State) AwaitingCount() int { return s.awaiting.N + s.openRequests.N }
 
 // Awaiting yields the mitigations that have an operation awaiting approval, in ID order.
-func (s *State) Awaiting() iter.Seq[*Mitigation] { return unwrapMitigations(s.awaiting.Values()) }
+func (s *State) Awaiting() iter.Seq[*record.Mitigation] {
+	return unwrapMitigations(s.awaiting.Values())
+}
 
 // Unapproved yields the mitigations that bypassed a required approval and have not ended, in ID
 // order.
-func (s *State) Unapproved() iter.Seq[*Mitigation] { return unwrapMitigations(s.unapproved.Values()) }
+func (s *State) Unapproved() iter.Seq[*record.Mitigation] {
+	return unwrapMitigations(s.unapproved.Values())
+}
 
 // UnapprovedCount returns the number of mitigations that bypassed a required approval and have not
 // ended.
@@ -116,7 +62,7 @@ func (s *State) updateSecondaryIndexes(h *keyedMitigation, add bool) {
 	}
 	mark(&s.awaiting, h.Awaits.Kind != "")
 	mark(&s.unapproved, h.BreakGlass())
-	mark(&s.partlyEnforced, h.Announced() && slices.ContainsFunc(h.Overlaps, Overlap.IsShortfall))
+	mark(&s.partlyEnforced, h.Announced() && slices.ContainsFunc(h.Overlaps, record.Overlap.IsShortfall))
 	mark(&s.diversions, h.Announced() && h.Diversion.Scrubber != "")
 	mark(&s.offloaded, h.Announced() && len(h.Offloads) > 0)
 	mark(&s.canaries, h.Canary.Router != "" && h.Announced())
@@ -125,7 +71,7 @@ func (s *State) updateSecondaryIndexes(h *keyedMitigation, add bool) {
 // PassedSince returns the mitigations and requests that have bypassed a required approval
 // (break-glass) in s but had not in the earlier State given as the argument. It skips the search if
 // the relevant tables have not changed.
-func (s *State) PassedSince(before *State) (ms []*Mitigation, orders []*PendingRequest) {
+func (s *State) PassedSince(before *State) (ms []*record.Mitigation, orders []*record.PendingRequest) {
 	if s.unapproved.Root != before.unapproved.Root {
 		for m := range s.Unapproved() {
 			if old, ok := before.Mitigation(m.ID); !ok || !old.BreakGlassUntil.Equal(m.BreakGlassUntil) {
@@ -135,7 +81,7 @@ func (s *State) PassedSince(before *State) (ms []*Mitigation, orders []*PendingR
 	}
 	if s.closedRequests.Root != before.closedRequests.Root {
 		for o := range s.Orders() {
-			if o.Status == OrderBreakGlass && o.Changed > before.index {
+			if o.Status == record.OrderBreakGlass && o.Changed > before.index {
 				orders = append(orders, o)
 			}
 		}
@@ -143,8 +89,89 @@ func (s *State) PassedSince(before *State) (ms []*Mitigation, orders []*PendingR
 	return ms, orders
 }
 
-// NeverAnnounced reports whether m has never been announced, because its start awaits approval or
-// because it ended without that approval.
-func (m *Mitigation) NeverAnnounced() bool {
-	return m.Phase == Pending || m.Phase == Over && m.Awaits.Kind == AskStart
+// PutOrder adds or replaces a PendingRequest.
+type PutOrder struct{ Order record.PendingRequest }
+
+func (*PutOrder) isChange() {}
+func (*PutOrder) isRecord() {}
+
+func (c *PutOrder) auditObject() string { return fmt.Sprintf("Approval/A%d", c.Order.ID) }
+
+// NothingToWithdraw reports whether all mitigations that the withdrawal request o covers have ended.
+func (s *State) NothingToWithdraw(o *record.PendingRequest) bool {
+	active, pending := s.Active(), s.Pending()
+	if o.Customer != "" {
+		active, pending = s.ActiveOf(o.Customer), s.PendingOf(o.Customer)
+	}
+	for _, list := range [...]iter.Seq[*record.Mitigation]{active, pending} {
+		for m := range list {
+			if m.ID <= o.UpTo {
+				return false
+			}
+			break // The list is in ID order, so the remaining IDs are higher still.
+		}
+	}
+	return true
 }
+
+// hasObsoleteWithdrawal reports whether a withdrawal awaits approval although all its mitigations
+// have ended. Obsolete apply requests are detected when documents change.
+func (s *State) hasObsoleteWithdrawal() bool {
+	for o := range s.OpenOrders() {
+		if o.Kind == record.OrderWithdrawAll && s.NothingToWithdraw(o) {
+			return true
+		}
+	}
+	return false
+}
+
+// putRequest adds or replaces a PendingRequest and updates its indexes.
+func (s *State) putRequest(o *record.PendingRequest) error {
+	if o.ID == 0 || o.ID == math.MaxUint64 || o.Status == "" {
+		return fmt.Errorf("cannot store approval request %d with status %q: %w", o.ID, o.Status, ErrBadChange)
+	}
+	k := table.NumberKey(uint64(o.ID))
+	if old, ok := s.requests.Get(k); ok {
+		s.removeRequest(old)
+	}
+	s.requests.Set(k, o)
+	if o.Status == record.OrderPending {
+		s.openRequests.Set(append(table.AppendTime(nil, o.Until), k...), o)
+	} else {
+		s.closedRequests.Set(o.ClosedKey(), o)
+	}
+	s.nextApprovalID = max(s.nextApprovalID, o.ID+1)
+	return nil
+}
+
+func (s *State) removeRequest(o *record.PendingRequest) {
+	k := table.NumberKey(uint64(o.ID))
+	s.requests.Remove(k)
+	s.openRequests.Remove(append(table.AppendTime(nil, o.Until), k...))
+	s.closedRequests.Remove(o.ClosedKey())
+}
+
+// pruneRequests removes the earliest decided requests until at most MaxClosedOrders remain.
+func (s *State) pruneRequests() {
+	for s.closedRequests.N > record.MaxClosedOrders {
+		_, o, _ := s.closedRequests.Min()
+		s.removeRequest(o)
+	}
+}
+
+// Order returns the PendingRequest with the given ID.
+func (s *State) Order(id record.ApprovalID) (*record.PendingRequest, bool) {
+	return s.requests.Get(table.NumberKey(uint64(id)))
+}
+
+// Orders yields the stored PendingRequests, both open and decided, in ID order.
+func (s *State) Orders() iter.Seq[*record.PendingRequest] { return s.requests.Values() }
+
+// OpenOrders yields the requests that await approval, in order of expiry.
+func (s *State) OpenOrders() iter.Seq[*record.PendingRequest] { return s.openRequests.Values() }
+
+// OpenOrderCount returns the number of PendingRequests that await approval.
+func (s *State) OpenOrderCount() int { return s.openRequests.N }
+
+// NextApprovalID returns the ID for the next PendingRequest. IDs are never reused.
+func (s *State) NextApprovalID() record.ApprovalID { return s.nextApprovalID }

@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // fullInventory returns an inventory the size of a national network's: 2,000 customers with a /24
@@ -67,19 +68,19 @@ func refsOf(cs []Change) []inventory.DocumentRef {
 }
 
 // benchMitigation returns a mitigation with one rule, as a signal for one address would start it.
-func benchMitigation(i int) *Mitigation {
+func benchMitigation(i int) *record.Mitigation {
 	dst := netip.PrefixFrom(netip.AddrFrom4([4]byte{byte(20 + i%2000/256), byte(i % 2000), 0, byte(i / 2000)}), 32)
 	match, err := flowspec.NewMatch(flowspec.IPv4, flowspec.Destination(dst), flowspec.Proto(17),
 		flowspec.Ports(flowspec.SourcePort, flowspec.One(53)))
 	if err != nil {
 		panic(err) // a bug in the benchmark
 	}
-	return &Mitigation{
-		ID: MitigationID(i + 1), Customer: inventory.CustomerID(fmt.Sprintf("customer%04d", i%2000)), Origin: FromPolicy,
-		Policy: "amplification", Action: attack.Action{Kind: attack.Discard}, Targets: []netip.Prefix{dst}, Cut: Cut{Pieces: []netip.Prefix{dst}},
+	return &record.Mitigation{
+		ID: record.MitigationID(i + 1), Customer: inventory.CustomerID(fmt.Sprintf("customer%04d", i%2000)), Origin: record.FromPolicy,
+		Policy: "amplification", Action: attack.Action{Kind: attack.Discard}, Targets: []netip.Prefix{dst}, Cut: record.Cut{Pieces: []netip.Prefix{dst}},
 		Rules:    []flowspec.Rule{{Match: match, Actions: []flowspec.Action{flowspec.Discard()}}},
-		Lifetime: time.Hour, Created: start(), Expires: start().Add(time.Hour), By: "detector/a", Phase: Active,
-		Causes: []Cause{{Source: "detector/a", AttackID: fmt.Sprint(i), Since: start()}},
+		Lifetime: time.Hour, Created: start(), Expires: start().Add(time.Hour), By: "detector/a", Phase: record.Active,
+		Causes: []record.Cause{{Source: "detector/a", AttackID: fmt.Sprint(i), Since: start()}},
 	}
 }
 
@@ -197,7 +198,7 @@ func BenchmarkApplyMitigation(b *testing.B) {
 		}()},
 		{"end", func() Change {
 			m := benchMitigation(5000)
-			m.Phase, m.End = Over, EndExpired
+			m.Phase, m.End = record.Over, record.EndExpired
 			return &PutMitigation{m}
 		}()},
 	} {
@@ -226,7 +227,7 @@ func BenchmarkWanted(b *testing.B) {
 	for _, n := range []int{1000, 10_000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
 			s := withMitigations(b, n)
-			in := WantedInput{Deadline: func(m *Mitigation) wanted.Instant { return wanted.Instant(m.Lifetime) }}
+			in := WantedInput{Deadline: func(m *record.Mitigation) wanted.Instant { return wanted.Instant(m.Lifetime) }}
 			s.Wanted(in)
 			b.ReportAllocs()
 			for b.Loop() {

@@ -6,6 +6,7 @@ import (
 	"iter"
 
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // PutDetectionMode stores a detection mode (observe or mitigate) that an operator has set by
@@ -72,7 +73,7 @@ func (s *State) DetectorMode(name string) inventory.DetectionMode {
 
 // InObserveMode reports whether observe mode is set for the customer of m or, if the customer has
 // no mode, for the detector of m. Only the built-in detector is bound by observe mode.
-func (s *State) InObserveMode(m *Mitigation) bool {
+func (s *State) InObserveMode(m *record.Mitigation) bool {
 	var mode inventory.DetectionMode
 	if c, ok := s.Customer(m.Customer); ok {
 		mode = s.CustomerMode(c)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/links"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -28,9 +29,6 @@ type PutLinks struct {
 
 func (*PutLinks) isChange() {}
 func (*PutLinks) isRecord() {}
-
-// linksPerRecord is the maximum number of links in one snapshot record.
-const linksPerRecord = 500
 
 // applyLinkChange applies a change to the link ledger, or to the renumbering plans, link blocks and
 // customer emails that are stored with it.
@@ -78,7 +76,7 @@ func (s *State) applyLinkChange(c Change) error {
 func (s *State) yieldLinkRecords(yield func(Record) bool) bool {
 	next := &PutLinks{Judged: s.ledger.Judged(), Note: s.ledger.Note(), Strays: s.ledger.Strays()}
 	for r := range s.ledger.Records() {
-		if len(next.Records) == linksPerRecord {
+		if len(next.Records) == record.LinksPerRecord {
 			if !yield(next) {
 				return false
 			}
@@ -109,7 +107,7 @@ func (s *State) yieldLinkRecords(yield func(Record) bool) bool {
 
 // linkRecordCount returns the number of records that yieldLinkRecords yields.
 func (s *State) linkRecordCount() int {
-	n := (s.ledger.Len() + linksPerRecord - 1) / linksPerRecord
+	n := (s.ledger.Len() + record.LinksPerRecord - 1) / record.LinksPerRecord
 	if n == 0 && len(s.ledger.Judged()) > 0 {
 		n = 1
 	}

@@ -6,27 +6,8 @@ import (
 
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/links"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/table"
-)
-
-// The kinds of email to a customer about its use of link addresses.
-const (
-	// LetterFirst informs the customer that it sends traffic from a link address.
-	LetterFirst = "first"
-	// LetterReminder reminds the customer that it still sends traffic from a link address.
-	LetterReminder = "reminder"
-	// LetterClean confirms that a previously notified customer has stopped sending from link
-	// addresses.
-	LetterClean = "clean"
-)
-
-const (
-	// LetterPause is the minimum number of days between two emails to a customer about its link
-	// usage. An operator can override it.
-	LetterPause = 14
-	// maxLetters limits the number of stored emails per customer, excluding those of kind
-	// LetterAttack.
-	maxLetters = 50
 )
 
 // PutLetter stores a customer email with its status: queued, sent or failed.
@@ -40,7 +21,7 @@ func (c *PutLetter) auditObject() string { return "Letter/" + c.Letter.Customer 
 
 // Letters yields the emails to a customer about its use of link addresses, oldest first.
 func (s *State) Letters(id inventory.CustomerID) iter.Seq[*links.Letter] {
-	return s.lettersWhere(id, func(l *links.Letter) bool { return l.Kind != LetterAttack })
+	return s.lettersWhere(id, func(l *links.Letter) bool { return l.Kind != record.LetterAttack })
 }
 
 func (s *State) lettersWhere(id inventory.CustomerID, keep func(*links.Letter) bool) iter.Seq[*links.Letter] {
@@ -65,7 +46,7 @@ func (s *State) LetterQueued(l *links.Letter) bool {
 func letterKey(l *links.Letter) []byte {
 	k := binary.BigEndian.AppendUint32(table.AppendText(nil, l.Customer), uint32(l.Day))
 	k = table.AppendText(k, l.Kind)
-	if l.Kind == LetterAttack {
+	if l.Kind == record.LetterAttack {
 		k = table.AppendText(k, l.Attack.Link.String())
 	}
 	return append(k, l.Address...)
@@ -81,12 +62,12 @@ func (s *State) putLetter(l *links.Letter) {
 	} else {
 		s.queuedLetters.Set(k, l)
 	}
-	attack, headroom := l.Kind == LetterAttack, maxLetters
+	attack, headroom := l.Kind == record.LetterAttack, record.MaxLetters
 	if attack { // Attack records have their own limit so that they do not evict other emails.
-		headroom = maxAttackLetters
+		headroom = record.MaxAttackLetters
 	}
 	var oldest []byte
-	for old := range s.lettersWhere(inventory.CustomerID(l.Customer), func(o *links.Letter) bool { return (o.Kind == LetterAttack) == attack }) {
+	for old := range s.lettersWhere(inventory.CustomerID(l.Customer), func(o *links.Letter) bool { return (o.Kind == record.LetterAttack) == attack }) {
 		headroom--
 		if oldest == nil {
 			oldest = letterKey(old)
@@ -96,4 +77,47 @@ func (s *State) putLetter(l *links.Letter) {
 		s.letters.Remove(oldest)
 		s.queuedLetters.Remove(oldest)
 	}
+}
+
+// LinkAttacks yields the records of attacks on the links of a customer, the oldest day first.
+func (s *State) LinkAttacks(id inventory.CustomerID) iter.Seq[*links.Letter] {
+	return s.lettersWhere(id, func(l *links.Letter) bool { return l.Kind == record.LetterAttack && l.Address == "" })
+}
+
+// LinkAttackChanges returns the changes that record an attack on a link on the given day. The first
+// attack of the day creates a record and an email to each contact. A later attack updates the
+// recorded peak if it is sufficiently larger. The result is nil if there is nothing to record.
+func (s *State) LinkAttackChanges(a links.Attack, day links.Day) []Change {
+	link, ok := s.Link(a.Link)
+	if !ok || link.Customer.ID == "" {
+		// A link without a customer has left the inventory.
+		return nil
+	}
+	rec := links.Letter{Customer: string(link.Customer.ID), Kind: record.LetterAttack, Day: day, Attack: a}
+	if old, ok := s.letters.Get(letterKey(&rec)); ok {
+		if float64(a.BitsPerSecond) <= record.AttackGrowth*float64(old.Attack.BitsPerSecond) {
+			return nil
+		}
+		rec.Attack.Began = old.Attack.Began
+		return []Change{&PutLetter{rec}}
+	}
+	today := 0
+	for l := range s.lettersWhere(link.Customer.ID, func(l *links.Letter) bool { return l.Kind == record.LetterAttack }) {
+		if l.Day == day {
+			today++
+		}
+	}
+	to := link.Customer.MailTo()
+	if today+1+len(to) > record.MaxAttackLetters/2 {
+		// Further entries would evict attack records of the same day, and those attacks would then
+		// be mailed again.
+		return nil
+	}
+	out := []Change{&PutLetter{rec}}
+	for _, address := range to {
+		l := rec
+		l.Address, l.Queued = address, s.at
+		out = append(out, &PutLetter{l})
+	}
+	return out
 }

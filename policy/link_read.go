@@ -7,35 +7,14 @@ import (
 
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/links"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// Link combines a link from the inventory with the customer's progress in moving off the link's
-// addresses.
-type Link struct {
-	Customer *inventory.Customer
-	Document *inventory.Link
-	Prefix   netip.Prefix // in canonical form
-	// Block is the name of the protected block that contains the link. It is empty if there is
-	// none.
-	Block  string
-	Record *links.Record // nil if not in the ledger yet
-	// Finding is the link's status according to the field Record alone. Its stage is unknown,
-	// sending or clean.
-	Finding links.Finding
-	Plan    *links.Plan // the customer's plan; never nil
-	// Stage is normally Finding.Stage. It is StageFiltered if an edge filter discards the traffic
-	// to the link, and StageAgreed if the link still sends but the agreed deadline has not passed.
-	// Since is the day on which the filter was recorded for StageFiltered, and otherwise
-	// Finding.Since.
-	Stage links.Stage
-	Since links.Day
-}
-
 // Links yields the links of a customer in inventory order. If customer is empty, it yields the
 // links of all customers.
-func (s *State) Links(customer inventory.CustomerID) iter.Seq[*Link] {
-	return func(yield func(*Link) bool) {
+func (s *State) Links(customer inventory.CustomerID) iter.Seq[*record.Link] {
+	return func(yield func(*record.Link) bool) {
 		if customer != "" {
 			if c, ok := s.Customer(customer); ok {
 				s.yieldCustomerLinks(c, yield)
@@ -52,7 +31,7 @@ func (s *State) Links(customer inventory.CustomerID) iter.Seq[*Link] {
 
 // Link returns the link that contains p. For a link that is in the ledger but no longer in the
 // inventory, Customer and Document point to empty values.
-func (s *State) Link(p netip.Prefix) (*Link, bool) {
+func (s *State) Link(p netip.Prefix) (*record.Link, bool) {
 	p, ok := space.Canonical(p)
 	if !ok {
 		return nil, false
@@ -72,15 +51,15 @@ func (s *State) Link(p netip.Prefix) (*Link, bool) {
 		return nil, false
 	}
 	f := s.ledger.Find(r)
-	return &Link{Customer: &inventory.Customer{}, Document: &inventory.Link{}, Prefix: r.Prefix, Record: r, Finding: f, Plan: &links.Plan{}, Stage: f.Stage, Since: f.Since}, true
+	return &record.Link{Customer: &inventory.Customer{}, Document: &inventory.Link{}, Prefix: r.Prefix, Record: r, Finding: f, Plan: &links.Plan{}, Stage: f.Stage, Since: f.Since}, true
 }
 
 // yieldCustomerLinks yields the links of c with their current stages. It returns false if yield
 // stopped the iteration.
-func (s *State) yieldCustomerLinks(c *inventory.Customer, yield func(*Link) bool) bool {
+func (s *State) yieldCustomerLinks(c *inventory.Customer, yield func(*record.Link) bool) bool {
 	plan, today := s.LinkPlan(c.ID), links.DayOf(s.at)
 	for i := range c.Links {
-		l := &Link{Customer: c, Document: &c.Links[i], Plan: plan}
+		l := &record.Link{Customer: c, Document: &c.Links[i], Plan: plan}
 		var ok bool
 		if l.Prefix, ok = space.Canonical(l.Document.Prefix); !ok {
 			continue

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -46,7 +47,7 @@ func TestPropertyPrefixQueriesMatchLinearScan(t *testing.T) {
 					cs = append(cs, &PutDocument{randomDocument(r)})
 				}
 			}
-			e := Entry{Index: Index(i + 1), At: start()}
+			e := Entry{Index: record.Index(i + 1), At: start()}
 			next, err := s.Apply(e, cs)
 			if err != nil {
 				t.Fatal(err)

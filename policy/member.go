@@ -3,34 +3,12 @@ package policy
 import (
 	"fmt"
 	"iter"
-	"time"
-)
 
-// Limits of cluster membership.
-const (
-	// MaxMembers is the maximum number of cluster members. Each additional member slows down
-	// decisions, and members beyond the fifth do not make the cluster safer.
-	MaxMembers = 9
-	// maxRemovedMembers is the number of removed members that the State keeps. The earliest removed
-	// member is dropped first.
-	maxRemovedMembers = 64
+	"github.com/tidegate/tidegate/policy/record"
 )
-
-// Member is a current or former node of the cluster. The State defines the membership, and the
-// leader updates the raft configuration to match it.
-type Member struct {
-	Name        string // name in the node's certificate
-	RaftAddress string // host:port that other nodes dial
-	APIAddress  string // host:port of the gRPC API
-	Since       time.Time
-	By          Principal // principal that added the member
-	Removed     time.Time // zero for a current member
-	RemovedBy   Principal
-	Why         string // reason for the removal
-}
 
 // PutMember adds a member, or changes its addresses. State.Apply sets Since and By.
-type PutMember struct{ Member Member }
+type PutMember struct{ Member record.Member }
 
 // RemoveMember marks a member as removed. It has no effect if the member is unknown.
 type RemoveMember struct{ Name string }
@@ -53,27 +31,19 @@ func (c *MoveLeader) auditObject() string {
 	return "Member/" + c.To
 }
 
-// Voter is a voting member as seen by the leader. Answers is true if the member has responded
-// recently, and Leads is true for the leader itself.
-type Voter struct {
-	Name    string
-	Answers bool
-	Leads   bool
-}
-
 // Member returns the member with the given name, including a removed member that is still stored.
-func (s *State) Member(name string) (Member, bool) {
+func (s *State) Member(name string) (record.Member, bool) {
 	m, ok := s.members.Get([]byte(name))
 	if !ok {
-		return Member{}, false
+		return record.Member{}, false
 	}
 	return *m, true
 }
 
 // Members yields the current members in name order. It yields nothing if the membership has not
 // been recorded in the State yet.
-func (s *State) Members() iter.Seq[Member] {
-	return func(yield func(Member) bool) {
+func (s *State) Members() iter.Seq[record.Member] {
+	return func(yield func(record.Member) bool) {
 		for m := range s.members.Values() {
 			if m.Removed.IsZero() && !yield(*m) {
 				return
@@ -83,8 +53,8 @@ func (s *State) Members() iter.Seq[Member] {
 }
 
 // Removed yields the removed members that are still stored, in name order.
-func (s *State) Removed() iter.Seq[Member] {
-	return func(yield func(Member) bool) {
+func (s *State) Removed() iter.Seq[record.Member] {
+	return func(yield func(record.Member) bool) {
 		for m := range s.members.Values() {
 			if !m.Removed.IsZero() && !yield(*m) {
 				return
@@ -138,9 +108,9 @@ func (s *State) applyMembershipChange(c Change, e Entry) error {
 	return s.applyTokenChange(c, e)
 }
 
-// pruneRemovedMembers drops the earliest removed member if more than maxRemovedMembers are stored.
+// pruneRemovedMembers drops the earliest removed member if more than MaxRemovedMembers are stored.
 func (s *State) pruneRemovedMembers() {
-	var first *Member
+	var first *record.Member
 	n := 0
 	for m := range s.members.Values() {
 		if m.Removed.IsZero() {
@@ -151,14 +121,14 @@ func (s *State) pruneRemovedMembers() {
 			first = m
 		}
 	}
-	if n > maxRemovedMembers {
+	if n > record.MaxRemovedMembers {
 		s.members.Remove([]byte(first.Name))
 	}
 }
 
 // Moved reports whether m is the only member of the cluster and its addresses differ from the
 // stored ones. With a single member, no other node needs to learn the new addresses.
-func (s *State) Moved(m Member) bool {
+func (s *State) Moved(m record.Member) bool {
 	old, ok := s.Member(m.Name)
 	if !ok || !old.Removed.IsZero() {
 		return false

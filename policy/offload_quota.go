@@ -8,6 +8,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/profile"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // providerQuota allocates the rule and table-entry quota of a provider's router. Rules with the
@@ -18,9 +19,9 @@ type providerQuota struct {
 	profile              *profile.Profile
 	maxRules, maxEntries int
 
-	rules   []ProviderRule
+	rules   []record.ProviderRule
 	visited []bool // parallel to rules
-	ordered []ProviderRule
+	ordered []record.ProviderRule
 	placed  map[flowspec.Key]bool
 	entries int
 
@@ -28,20 +29,20 @@ type providerQuota struct {
 	merged []int            // indexes in ordered of the parts of merged rules that are sent
 	// mostlyReplaced holds the rules whose match is slightly wider than that of the merged rule
 	// which replaces them.
-	mostlyReplaced []ProviderRule
+	mostlyReplaced []record.ProviderRule
 }
 
 // applyProviderQuota sets the field Omitted on the rules that do not fit into the quota of the
 // provider's router r. The result keeps the order of the rules, except that a rate limit follows
 // the stricter rules on which it depends (see LimitNeeds).
-func (s *State) applyProviderQuota(r *inventory.Router, prof *profile.Profile, rules []ProviderRule) []ProviderRule {
+func (s *State) applyProviderQuota(r *inventory.Router, prof *profile.Profile, rules []record.ProviderRule) []record.ProviderRule {
 	room := s.Room(r)
 	q := providerQuota{
 		state: s, router: r.Name, profile: prof, maxRules: room.RoutesStop, maxEntries: room.EntriesStop,
 		rules: rules, visited: make([]bool, len(rules)), placed: map[flowspec.Key]bool{},
 	}
 	for i := range rules {
-		if RateOf(&rules[i].Rule) > 0 {
+		if record.RateOf(&rules[i].Rule) > 0 {
 			q.limits = append(q.limits, &rules[i].Rule)
 		}
 	}
@@ -49,7 +50,7 @@ func (s *State) applyProviderQuota(r *inventory.Router, prof *profile.Profile, r
 		q.admitOrOmitRule(i)
 	}
 	// A merged rule may miss some of these floods, so the newest get the quota that is left.
-	slices.SortStableFunc(q.mostlyReplaced, func(a, b ProviderRule) int { return cmp.Compare(b.Mitigation.ID, a.Mitigation.ID) })
+	slices.SortStableFunc(q.mostlyReplaced, func(a, b record.ProviderRule) int { return cmp.Compare(b.Mitigation.ID, a.Mitigation.ID) })
 	for _, rule := range q.mostlyReplaced {
 		if omitted, _ := q.reserveQuota(rule.Rule); omitted == "" {
 			q.ordered = append(q.ordered, rule)
@@ -61,9 +62,9 @@ func (s *State) applyProviderQuota(r *inventory.Router, prof *profile.Profile, r
 // replaceByMergedRule reports whether a merged rule that is sent takes the place of the given rule,
 // and records that. A rule on which a rate limit depends is not replaced, because the wider
 // destination of the merged rule would give the limit precedence.
-func (q *providerQuota) replaceByMergedRule(rule *ProviderRule) bool {
-	i := slices.IndexFunc(q.merged, func(i int) bool { return q.ordered[i].replaces(rule) })
-	if i < 0 || slices.ContainsFunc(q.limits, func(limit *flowspec.Rule) bool { return LimitNeeds(limit, &rule.Rule) }) {
+func (q *providerQuota) replaceByMergedRule(rule *record.ProviderRule) bool {
+	i := slices.IndexFunc(q.merged, func(i int) bool { return q.ordered[i].ReplacesRule(rule) })
+	if i < 0 || slices.ContainsFunc(q.limits, func(limit *flowspec.Rule) bool { return record.LimitNeeds(limit, &rule.Rule) }) {
 		return false
 	}
 	merged := &q.ordered[q.merged[i]]
@@ -88,7 +89,7 @@ func (q *providerQuota) admitOrOmitRule(index int) {
 	if q.replaceByMergedRule(rule) {
 		return
 	}
-	if rule.Omitted == "" && RateOf(&rule.Rule) > 0 && len(q.placed) < q.maxRules {
+	if rule.Omitted == "" && record.RateOf(&rule.Rule) > 0 && len(q.placed) < q.maxRules {
 		rule.Omitted = q.admitStricterRules(&rule.Rule)
 	}
 	if rule.Omitted == "" {
@@ -100,16 +101,6 @@ func (q *providerQuota) admitOrOmitRule(index int) {
 	q.ordered = append(q.ordered, *rule)
 }
 
-// LimitNeeds reports whether a rate limit depends on the rule other. This is the case if that rule
-// is stricter, has a higher FlowSpec precedence and matches some of the same packets. Without it,
-// the flood would use up the limit and displace the legitimate traffic.
-func LimitNeeds(limit, other *flowspec.Rule) bool {
-	destination, _ := limit.Match.Destination()
-	to, _ := other.Match.Destination()
-	stricter := to.Overlaps(destination) && RateOf(other) < RateOf(limit)
-	return stricter && flowspec.Compare(other.Match, limit.Match) < 0 && !other.Match.Disjoint(limit.Match)
-}
-
 // admitStricterRules allocates quota for the stricter rules on which a rate limit depends. It
 // returns the reason why the limit must be omitted, or "" if it can be sent. It ignores rules that
 // the provider can never enforce, because a full circuit harms more customers than an exhausted
@@ -117,7 +108,7 @@ func LimitNeeds(limit, other *flowspec.Rule) bool {
 func (q *providerQuota) admitStricterRules(limit *flowspec.Rule) string {
 	for i := range q.rules {
 		other := &q.rules[i]
-		if !LimitNeeds(limit, &other.Rule) || len(q.profile.Check(other.Rule)) > 0 {
+		if !record.LimitNeeds(limit, &other.Rule) || len(q.profile.Check(other.Rule)) > 0 {
 			continue
 		}
 		q.admitOrOmitRule(i)
@@ -134,7 +125,7 @@ func (q *providerQuota) admitStricterRules(limit *flowspec.Rule) string {
 func (q *providerQuota) reserveQuota(rule flowspec.Rule) (omitted string, overQuota bool) {
 	key := rule.Match.Key()
 	price := q.profile.Price(rule).Entries
-	conflicts := func(sent ProviderRule) bool { return sent.Omitted == "" && profile.NeedOrder(sent.Rule, rule) }
+	conflicts := func(sent record.ProviderRule) bool { return sent.Omitted == "" && profile.NeedOrder(sent.Rule, rule) }
 	switch {
 	case q.placed[key]:
 		return "", false

@@ -5,9 +5,9 @@
 // with State.Apply. State.Wanted derives the routes that a BGP speaker must announce. State.Records
 // and Restore convert a State to and from the records of a snapshot.
 //
-// Package controller applies the log, and package api and the monitors read the State. Documents
-// and signals are defined in the sub-packages inventory and attack. Only the leader creates
-// Changes, using package decide, which this package must not import.
+// Package controller applies the log, and package api and the monitors read the State. Records,
+// documents and signals are defined in the sub-packages record, inventory and attack. Only the
+// leader creates Changes, using package decide, which this package must not import.
 //
 // The package is deterministic: it uses no clock, I/O, goroutines or randomness. Values obtained
 // from a State must not be modified.
@@ -16,15 +16,8 @@ package policy
 import (
 	"time"
 
-	"github.com/tidegate/tidegate/policy/ident"
+	"github.com/tidegate/tidegate/policy/record"
 )
-
-// Index is the position of an entry in the replicated log.
-type Index uint64
-
-// Principal identifies the caller by the name in its certificate. It has the form role/name, such
-// as "operator/alice", or customer/CUSTOMER/NAME for a customer's user.
-type Principal = ident.Principal
 
 // RequestID is an idempotency key chosen by the caller of a write. A repeated request gets the
 // stored response and is not executed again.
@@ -32,10 +25,10 @@ type RequestID string
 
 // Entry holds the metadata of a log item, which State.Apply needs in addition to the changes.
 type Entry struct {
-	Index Index
+	Index record.Index
 	// At is the leader's time in UTC. It is never earlier than that of the previous entry.
 	At        time.Time
-	By        Principal
+	By        record.Principal
 	Reason    string
 	RequestID RequestID // empty for the leader's own actions
 	// Digest is the SHA-256 hash of the item's bytes in the log, and is included in the audit
@@ -46,5 +39,5 @@ type Entry struct {
 	Precomputed *Precomputed
 	// Outbound is the deciding node's latest check for traffic from unassigned addresses, or nil if
 	// it has none. Only decide.Decide reads it.
-	Outbound *OutboundCheck
+	Outbound *record.OutboundCheck
 }

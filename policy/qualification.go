@@ -1,88 +1,20 @@
 package policy
 
 import (
+	"cmp"
 	"fmt"
-	"net/netip"
 	"slices"
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/bgp/profile"
+	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
-
-// CheckOutcome describes how a router handled one form of rule during qualification, which tests
-// the router's FlowSpec support with probe packets.
-type CheckOutcome string
-
-// The outcomes of a check.
-const (
-	CheckExact        CheckOutcome = "exact"
-	CheckTooMuch      CheckOutcome = "drops-too-much"
-	CheckTooLittle    CheckOutcome = "drops-too-little"
-	CheckStopsUpdates CheckOutcome = "stops-updates"
-	CheckResets       CheckOutcome = "resets-session"
-	CheckNotMeasured  CheckOutcome = "not-measured"
-)
-
-// CheckOutcomes returns all outcomes.
-func CheckOutcomes() []CheckOutcome {
-	return []CheckOutcome{CheckExact, CheckTooMuch, CheckTooLittle, CheckStopsUpdates, CheckResets, CheckNotMeasured}
-}
-
-// Differs reports whether the router was seen to deviate from RFC 8955 or RFC 8956.
-func (o CheckOutcome) Differs() bool { return o != CheckExact && o != CheckNotMeasured }
-
-// CheckResult is the result of testing one form of rule in one address family.
-type CheckResult struct {
-	Name    string          `level:"6"`
-	Family  flowspec.Family `level:"6"`
-	Rules   []flowspec.Rule `level:"6"` // announced together
-	Outcome CheckOutcome    `level:"6"`
-	Detail  string          `level:"6"`
-	// Caveat marks a deviation from the RFCs that does less harm than not using the match at all.
-	// It is displayed, but the router still passes the qualification.
-	Caveat bool `level:"6"`
-	// TooLong is true if the length of the rule caused the failure, so that any rule of that length
-	// would fail.
-	TooLong bool `level:"6"`
-}
-
-// Octets returns the length of the longest rule.
-func (c *CheckResult) Octets() (longest int) {
-	for _, r := range c.Rules {
-		longest = max(longest, profile.RuleOctets(r.Match))
-	}
-	return longest
-}
-
-// PermittedBy reports whether the profile p permits rules like those that this check tested. If the
-// check failed because of the rule's length, only the profile's length limit is considered.
-func (c *CheckResult) PermittedBy(p *profile.Profile) bool {
-	if c.TooLong {
-		return p.Limits.MaxRuleOctets == 0 || c.Octets() <= p.Limits.MaxRuleOctets
-	}
-	return p.Permits(c.Rules)
-}
-
-// Qualification holds the latest test results of a router. It contains only measurements;
-// State.QualificationStatus compares them with the router's profile.
-type Qualification struct {
-	Router string `level:"6"`
-	// Address is the router's address during the test. The results do not apply to a router with
-	// the same name at another address.
-	Address netip.Addr `level:"6"`
-	At      time.Time  `level:"6"`
-	By      Principal  `level:"6"`
-	// InstallTime is the median time from requesting a rule to the first dropped probe. It is 0 if
-	// it was not measured.
-	InstallTime time.Duration `level:"6"`
-	Checks      []CheckResult `level:"6"`
-}
 
 // PutQualification replaces the qualification of a router. It is removed with the Router document.
 type PutQualification struct {
-	Qualification Qualification `level:"6"`
+	Qualification record.Qualification `level:"6"`
 }
 
 func (*PutQualification) isChange() {}
@@ -98,44 +30,18 @@ func (s *State) putQualification(c *PutQualification) error {
 	return nil
 }
 
-// QualificationState indicates whether a router is known to enforce correctly the rules that its
-// profile permits.
-type QualificationState string
-
-// The states of a router's qualification.
-const (
-	NotQualified QualificationState = "not-qualified" // never measured
-	// QualificationFailed means that the profile permits rules that the router enforces
-	// incorrectly.
-	QualificationFailed QualificationState = "failed"
-	// QualificationIncomplete means that the profile permits rules that were not tested.
-	QualificationIncomplete QualificationState = "incomplete"
-	Qualified               QualificationState = "qualified"
-)
-
-// QualificationStatus is the result of comparing a router's latest Qualification with its current
-// profile.
-type QualificationStatus struct {
-	State QualificationState
-	Last  *Qualification // nil if NotQualified
-	// Differences, Unmeasured and Caveats count the checks whose rules the profile permits and
-	// whose outcome was not exact. An address family without any check counts as one unmeasured
-	// check.
-	Differences, Unmeasured, Caveats int
-}
-
 // QualificationStatus compares the latest test results of r with its current profile. The status
 // follows the documents: applying the measured profile changes it from failed to qualified.
-func (s *State) QualificationStatus(r *inventory.Router) QualificationStatus {
+func (s *State) QualificationStatus(r *inventory.Router) record.QualificationStatus {
 	stored, ok := s.qualifications.Get([]byte(r.Name))
 	if !ok || stored.Qualification.Address != r.Address || r.Clients > 0 {
-		return QualificationStatus{State: NotQualified}
+		return record.QualificationStatus{State: record.NotQualified}
 	}
-	status := QualificationStatus{State: Qualified, Last: &stored.Qualification}
+	status := record.QualificationStatus{State: record.Qualified, Last: &stored.Qualification}
 	for _, c := range status.Last.Checks {
 		switch {
-		case c.Outcome == CheckExact || !s.PermitsCheck(r, &c):
-		case c.Outcome == CheckNotMeasured:
+		case c.Outcome == record.CheckExact || !s.PermitsCheck(r, &c):
+		case c.Outcome == record.CheckNotMeasured:
 			status.Unmeasured++
 		case c.Caveat:
 			status.Caveats++
@@ -144,21 +50,118 @@ func (s *State) QualificationStatus(r *inventory.Router) QualificationStatus {
 		}
 	}
 	for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
-		if r.Speaks(f) && !slices.ContainsFunc(status.Last.Checks, func(c CheckResult) bool { return c.Family == f }) {
+		if r.Speaks(f) && !slices.ContainsFunc(status.Last.Checks, func(c record.CheckResult) bool { return c.Family == f }) {
 			status.Unmeasured++
 		}
 	}
 	switch {
 	case status.Differences > 0:
-		status.State = QualificationFailed
+		status.State = record.QualificationFailed
 	case status.Unmeasured > 0:
-		status.State = QualificationIncomplete
+		status.State = record.QualificationIncomplete
 	}
 	return status
 }
 
 // PermitsCheck reports whether mitigations may send the router rules like those of a check.
-func (s *State) PermitsCheck(r *inventory.Router, c *CheckResult) bool {
+func (s *State) PermitsCheck(r *inventory.Router, c *record.CheckResult) bool {
 	p := s.Profile(r)
 	return r.Speaks(c.Family) && (p == nil || c.PermittedBy(p))
+}
+
+// PutQualificationRun starts, changes or ends the run.
+type PutQualificationRun struct {
+	Run record.QualificationRun `level:"6"`
+}
+
+func (*PutQualificationRun) isChange() {}
+func (*PutQualificationRun) isRecord() {}
+
+func (c *PutQualificationRun) auditObject() string { return "Router/" + c.Run.Router }
+
+func (s *State) putQualificationRun(c *PutQualificationRun) error {
+	if c == nil {
+		return fmt.Errorf("cannot store a qualification run: %w", ErrBadChange)
+	}
+	s.qualificationRun = nil
+	if c.Run.ID != "" {
+		s.qualificationRun = &c.Run
+	}
+	return nil
+}
+
+// QualificationRun returns the router qualification that is in progress at the given time, if there
+// is one.
+func (s *State) QualificationRun(now time.Time) (*record.QualificationRun, bool) {
+	if s.qualificationRun == nil || !now.Before(s.qualificationRun.Expires) {
+		return nil, false
+	}
+	return s.qualificationRun, true
+}
+
+// pruneQualificationRun ends the router qualification in progress if it has expired, if its router
+// was removed or now receives routes of mitigations, or if the destination of a test rule has
+// become protected.
+func (s *State) pruneQualificationRun() {
+	run, running := s.QualificationRun(s.at)
+	if !running {
+		s.qualificationRun = nil
+		return
+	}
+	protected := func(rule flowspec.Rule) bool {
+		dst, _ := rule.Match.Destination()
+		return len(s.ProtectedOverlapping(dst)) > 0
+	}
+	r, known := s.Router(run.Router)
+	if !known || s.Room(r).Routes > 0 || slices.ContainsFunc(run.Rules, protected) {
+		s.qualificationRun = nil
+	}
+}
+
+// invalidateQualification is called when a router's document changes. It ends that router's
+// qualification run, and deletes its results if the router was removed.
+func (s *State) invalidateQualification(name string) {
+	if s.qualificationRun != nil && s.qualificationRun.Router == name {
+		s.qualificationRun = nil
+	}
+	if _, exists := s.Router(name); !exists {
+		s.qualifications.Remove([]byte(name))
+	}
+}
+
+// addTestRules adds the rules of the run to set and moves the tested router into the test group. It
+// modifies set.Routes, which must not be shared yet.
+func addTestRules(run *record.QualificationRun, set *wanted.Set, in *WantedInput) {
+	set.Routers = slices.Clone(set.Routers)
+	for i := range set.Routers {
+		if set.Routers[i].Name == run.Router {
+			set.Routers[i].Group = wanted.TestGroup
+		}
+	}
+	var notAfter wanted.Instant
+	if in.Deadline != nil { // No real mitigation has the ID 0.
+		notAfter = in.Deadline(&record.Mitigation{Expires: run.Expires, Lifetime: record.TestRuleLifetime})
+	}
+	for _, rule := range run.Rules {
+		set.Routes = append(set.Routes, &wanted.Route{
+			Kind:     wanted.FlowSpec,
+			Rule:     rule,
+			Key:      rule.Match.Key(),
+			MED:      medForIndex(run.Changed),
+			NotAfter: notAfter,
+			Groups:   []string{wanted.TestGroup},
+		})
+	}
+	slices.SortStableFunc(set.Routes, func(a, b *wanted.Route) int { return cmp.Compare(a.Key, b.Key) })
+}
+
+// yieldQualificationRecords yields the snapshot records of the qualifications and the current run.
+// It returns false if yield stopped the iteration.
+func (s *State) yieldQualificationRecords(yield func(Record) bool) bool {
+	for q := range s.qualifications.Values() {
+		if !yield(q) {
+			return false
+		}
+	}
+	return s.qualificationRun == nil || yield(&PutQualificationRun{Run: *s.qualificationRun})
 }

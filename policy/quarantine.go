@@ -4,22 +4,12 @@ import (
 	"fmt"
 	"iter"
 	"time"
+
+	"github.com/tidegate/tidegate/policy/record"
 )
 
-// Quarantine marks a detector as untrusted, so that its signals neither start nor escalate
-// mitigations. Its existing mitigations stay active while their attacks are reported, and for their
-// lifetime after that. Its signals that report the end of an attack are still honoured.
-type Quarantine struct {
-	Source    string // the detector's name
-	By        Principal
-	Reason    string
-	Since     time.Time
-	Until     time.Time // zero if there is no time limit
-	Automatic bool      // imposed by the leader itself
-}
-
 // PutQuarantine quarantines a detector, or replaces its current quarantine. State.Apply sets Since.
-type PutQuarantine struct{ Quarantine Quarantine }
+type PutQuarantine struct{ Quarantine record.Quarantine }
 
 // EndQuarantine releases a detector from quarantine. It has no effect if the detector is not
 // quarantined.
@@ -29,7 +19,7 @@ func (*PutQuarantine) isChange() {}
 func (*EndQuarantine) isChange() {}
 func (*PutQuarantine) isRecord() {}
 
-func (s *State) putQuarantine(q Quarantine) error {
+func (s *State) putQuarantine(q record.Quarantine) error {
 	if q.Source == "" {
 		return fmt.Errorf("cannot store a quarantine without a detector name: %w", ErrBadChange)
 	}
@@ -38,8 +28,8 @@ func (s *State) putQuarantine(q Quarantine) error {
 }
 
 // Quarantines yields the detector quarantines, ordered by detector name.
-func (s *State) Quarantines() iter.Seq[Quarantine] {
-	return func(yield func(Quarantine) bool) {
+func (s *State) Quarantines() iter.Seq[record.Quarantine] {
+	return func(yield func(record.Quarantine) bool) {
 		for q := range s.quarantines.Values() {
 			if !yield(*q) {
 				return
@@ -53,15 +43,15 @@ func (s *State) QuarantineCount() int { return s.quarantines.N }
 
 // Quarantine returns the stored quarantine of a detector, even if it has expired and no entry has
 // ended it yet.
-func (s *State) Quarantine(source string) (*Quarantine, bool) {
+func (s *State) Quarantine(source string) (*record.Quarantine, bool) {
 	return s.quarantines.Get([]byte(source))
 }
 
 // Quarantined returns the quarantine of a detector if it is still in effect at t.
-func (s *State) Quarantined(source string, t time.Time) (Quarantine, bool) {
+func (s *State) Quarantined(source string, t time.Time) (record.Quarantine, bool) {
 	q, ok := s.quarantines.Get([]byte(source))
 	if !ok || !q.Until.IsZero() && !t.Before(q.Until) {
-		return Quarantine{}, false
+		return record.Quarantine{}, false
 	}
 	return *q, true
 }
@@ -101,4 +91,23 @@ func (s *State) nextFreezeOrQuarantineEnd() (due time.Time, ok bool) {
 		}
 	}
 	return due, ok
+}
+
+// PutFreeze freezes the cluster, or replaces the current freeze. State.Apply sets Since.
+type PutFreeze struct{ Freeze record.Freeze }
+
+// EndFreeze ends the freeze. It has no effect if the cluster is not frozen.
+type EndFreeze struct{}
+
+func (*PutFreeze) isChange() {}
+func (*EndFreeze) isChange() {}
+func (*PutFreeze) isRecord() {}
+
+// Frozen returns the current freeze, if there is one. An expired freeze is still returned until the
+// leader commits an entry that ends it.
+func (s *State) Frozen() (record.Freeze, bool) {
+	if s.freeze == nil {
+		return record.Freeze{}, false
+	}
+	return *s.freeze, true
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // customers is the number of customers in random tests. All random value ranges are small, so that
@@ -90,30 +91,30 @@ func randomRef(r *rand.Rand) inventory.DocumentRef { return randomDocument(r).Re
 
 // randomMitigation returns a mitigation that a State must handle, although Decide would not
 // necessarily produce it.
-func randomMitigation(r *rand.Rand) *Mitigation {
-	m := &Mitigation{
-		ID:       MitigationID(1 + r.IntN(12)),
+func randomMitigation(r *rand.Rand) *record.Mitigation {
+	m := &record.Mitigation{
+		ID:       record.MitigationID(1 + r.IntN(12)),
 		Customer: customerID(r.IntN(customers)),
-		Origin:   Origin(1 + r.IntN(2)),
+		Origin:   record.Origin(1 + r.IntN(2)),
 		Lifetime: time.Hour,
 		Created:  start(),
 		Expires:  start().Add(time.Duration(r.IntN(5)) * time.Hour),
 		By:       "operator/alice",
-		Phase:    Active,
-		Changed:  Index(r.IntN(100)), // must be ignored
-		Causes:   []Cause{{Source: "detector/a", AttackID: "1", Since: start()}},
+		Phase:    record.Active,
+		Changed:  record.Index(r.IntN(100)), // must be ignored
+		Causes:   []record.Cause{{Source: "detector/a", AttackID: "1", Since: start()}},
 	}
 	switch r.IntN(6) {
 	case 0, 1:
-		m.Phase, m.End = Over, EndWithdrawn
+		m.Phase, m.End = record.Over, record.EndWithdrawn
 	case 2:
 		if r.IntN(2) == 0 {
-			m.Awaits = PendingApproval{Kind: AskExtend, Until: start().Add(time.Duration(r.IntN(10)) * 25 * time.Minute)}
+			m.Awaits = record.PendingApproval{Kind: record.AskExtend, Until: start().Add(time.Duration(r.IntN(10)) * 25 * time.Minute)}
 		}
-		m.Phase, m.EndsAt = Ending, start().Add(time.Duration(r.IntN(10))*30*time.Minute)
+		m.Phase, m.EndsAt = record.Ending, start().Add(time.Duration(r.IntN(10))*30*time.Minute)
 	}
-	if m.Phase == Active && r.IntN(4) == 0 {
-		m.Phase, m.Awaits = Pending, PendingApproval{Kind: AskStart, Until: start().Add(time.Duration(r.IntN(10)) * 20 * time.Minute)}
+	if m.Phase == record.Active && r.IntN(4) == 0 {
+		m.Phase, m.Awaits = record.Pending, record.PendingApproval{Kind: record.AskStart, Until: start().Add(time.Duration(r.IntN(10)) * 20 * time.Minute)}
 	}
 	if r.IntN(8) == 0 {
 		m.BreakGlassUntil = m.Expires
@@ -183,7 +184,7 @@ func randomChange(r *rand.Rand) Change {
 	case 4, 5, 6, 7:
 		return &PutMitigation{randomMitigation(r)}
 	case 8, 9:
-		a := Attack{Source: "detector/a", AttackID: fmt.Sprint(r.IntN(5)), Seq: r.Uint64N(9), Ended: r.IntN(2) == 0}
+		a := record.Attack{Source: "detector/a", AttackID: fmt.Sprint(r.IntN(5)), Seq: r.Uint64N(9), Ended: r.IntN(2) == 0}
 		if r.IntN(2) == 0 {
 			a.Source = "detector/ab"
 		}
@@ -192,7 +193,7 @@ func randomChange(r *rand.Rand) Change {
 	case 10:
 		return &PutResult{Result{
 			RequestID: RequestID(fmt.Sprint("r", r.IntN(9))), By: "operator/alice", Digest: [32]byte{byte(r.Uint32())},
-			Verdict: Verdict{Kind: Mitigated}, Mitigations: []MitigationID{1},
+			Verdict: record.Verdict{Kind: record.Mitigated}, Mitigations: []record.MitigationID{1},
 		}}
 	default:
 		return &PutLease{}
@@ -200,12 +201,12 @@ func randomChange(r *rand.Rand) Change {
 }
 
 // randomOrder returns a request with one of a few IDs and a random status.
-func randomOrder(r *rand.Rand) PendingRequest {
-	o := PendingRequest{
-		ID: ApprovalID(1 + r.IntN(6)), Kind: OrderApply, Status: []OrderStatus{OrderPending, OrderPending, OrderApproved, OrderLapsed}[r.IntN(4)],
-		Until: start().Add(time.Duration(r.IntN(20)) * 15 * time.Minute), Changed: Index(r.IntN(100)), // must be ignored
+func randomOrder(r *rand.Rand) record.PendingRequest {
+	o := record.PendingRequest{
+		ID: record.ApprovalID(1 + r.IntN(6)), Kind: record.OrderApply, Status: []record.OrderStatus{record.OrderPending, record.OrderPending, record.OrderApproved, record.OrderLapsed}[r.IntN(4)],
+		Until: start().Add(time.Duration(r.IntN(20)) * 15 * time.Minute), Changed: record.Index(r.IntN(100)), // must be ignored
 	}
-	if o.Status == OrderPending {
+	if o.Status == record.OrderPending {
 		o.Documents = []inventory.Document{randomDocument(r)}
 	}
 	return o
@@ -216,10 +217,10 @@ func randomOrder(r *rand.Rand) PendingRequest {
 func randomChanges(r *rand.Rand, s *State) []Change {
 	var cs []Change
 	if n := s.PendingCount(); n > 0 && r.IntN(8) == 0 {
-		cs = append(cs, &EndMitigation{ID: slices.Collect(s.Pending())[r.IntN(n)].ID, Cause: EndNotApproved})
+		cs = append(cs, &EndMitigation{ID: slices.Collect(s.Pending())[r.IntN(n)].ID, Cause: record.EndNotApproved})
 	}
 	if n := s.ActiveCount(); n > 0 && r.IntN(4) == 0 {
-		c := &EndMitigation{ID: slices.Collect(s.Active())[r.IntN(n)].ID, Cause: []EndCause{EndExpired, EndWithdrawn}[r.IntN(2)]}
+		c := &EndMitigation{ID: slices.Collect(s.Active())[r.IntN(n)].ID, Cause: []record.EndCause{record.EndExpired, record.EndWithdrawn}[r.IntN(2)]}
 		if r.IntN(2) == 0 {
 			c.By, c.Note = "operator/bob", "a note"
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/links"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 	"github.com/tidegate/tidegate/policy/table"
 )
@@ -40,11 +41,11 @@ const (
 // use, and their results must not be modified. As an exception, a State returned by Batch.Apply is
 // valid only until the next call of Batch.Apply.
 type State struct {
-	index   Index
+	index   record.Index
 	at      time.Time
 	leaseAt time.Time
 	level   Level // 0 means LevelFirst
-	nextID  MitigationID
+	nextID  record.MitigationID
 
 	inv inventory.Inventory
 
@@ -72,7 +73,7 @@ type State struct {
 	awaiting table.Table[*keyedMitigation]
 	// unapproved holds the mitigations that bypassed an approval and have not ended, by ID.
 	unapproved     table.Table[*keyedMitigation]
-	notices        table.Table[*Waiting]         // by customer, due time, ID and kind
+	notices        table.Table[*record.Waiting]  // by customer, due time, ID and kind
 	partlyEnforced table.Table[*keyedMitigation] // active ones weakened by an overlap, by ID
 	diversions     table.Table[*keyedMitigation] // active ones with a scrubber, by ID
 	// mailFailed holds the mitigations that have not ended and for which a mail to the customer
@@ -90,33 +91,33 @@ type State struct {
 	// group. It covers the profiles in pricedProfiles.
 	entries table.Table[int]
 
-	attacks       table.Table[*Attack] // by source and attack ID
-	attacksByTime table.Table[*Attack] // all attacks, by time of last change
-	endedByTime   table.Table[*Attack] // ended attacks, by time of last change
+	attacks       table.Table[*record.Attack] // by source and attack ID
+	attacksByTime table.Table[*record.Attack] // all attacks, by time of last change
+	endedByTime   table.Table[*record.Attack] // ended attacks, by time of last change
 	// unansweredByTime holds the attacks for which no action was taken, by time of last change.
-	unansweredByTime table.Table[*Attack]
+	unansweredByTime table.Table[*record.Attack]
 	unansweredCounts table.Table[int]   // unanswered attacks per source
 	attacksByTarget  attackTargetIndex  // ongoing attacks, by target prefix
 	neededAttacks    neededAttacksCache // a cache; not in snapshots
 
 	startRates        startRates  // recent starts and escalations
 	usage             budgetUsage // budget usage of active mitigations
-	freeze            *Freeze
-	quarantines       table.Table[*Quarantine]      // by detector name
-	tokens            table.Table[*Token]           // by name
-	tokensByEnd       table.Table[*Token]           // by ForgottenAt, then name
-	members           table.Table[*Member]          // by name, including removed members
-	quarantinedRules  table.Table[*QuarantinedRule] // by router, then key
-	signInRevocations table.Table[*RevokeSignIns]   // by user name
+	freeze            *record.Freeze
+	quarantines       table.Table[*record.Quarantine] // by detector name
+	tokens            table.Table[*record.Token]      // by name
+	tokensByEnd       table.Table[*record.Token]      // by ForgottenAt, then name
+	members           table.Table[*record.Member]     // by name, including removed members
+	quarantinedRules  table.Table[*QuarantinedRule]   // by router, then key
+	signInRevocations table.Table[*RevokeSignIns]     // by user name
 
-	scrubbers           table.Table[*ScrubberStatus]    // by name
-	revokedCertificates table.Table[*RevokeCertificate] // by identity, then serial number
-	exceptions          table.Table[*PutException]      // see Exception.key
+	scrubbers           table.Table[*record.ScrubberStatus] // by name
+	revokedCertificates table.Table[*RevokeCertificate]     // by identity, then serial number
+	exceptions          table.Table[*PutException]          // see Exception.key
 
 	mailedAlerts table.Table[*PutMailedAlert] // by fingerprint and address
 
 	qualifications   table.Table[*PutQualification] // by router
-	qualificationRun *QualificationRun
+	qualificationRun *record.QualificationRun
 
 	modes            table.Table[*PutDetectionMode]    // by document
 	legacyConfidence table.Table[*PutLegacyConfidence] // by document
@@ -135,16 +136,16 @@ type State struct {
 	results       table.Table[*Result] // by request ID
 	resultsByTime table.Table[*Result]
 
-	nextApprovalID ApprovalID
-	requests       table.Table[*PendingRequest] // by ID
-	openRequests   table.Table[*PendingRequest] // by expiry time, then ID
-	closedRequests table.Table[*PendingRequest] // by index of last change, then ID
+	nextApprovalID record.ApprovalID
+	requests       table.Table[*record.PendingRequest] // by ID
+	openRequests   table.Table[*record.PendingRequest] // by expiry time, then ID
+	closedRequests table.Table[*record.PendingRequest] // by index of last change, then ID
 }
 
 // keyedMitigation is a mitigation together with the keys of its routes, which are cached because
 // they are expensive to compute.
 type keyedMitigation struct {
-	*Mitigation
+	*record.Mitigation
 	keys []flowspec.Key
 }
 
@@ -183,17 +184,17 @@ func NewState() *State {
 		routes:                table.New[*route](),
 		groupRoutes:           table.New[int](),
 		entries:               table.New[int](),
-		attacks:               table.New[*Attack](),
-		attacksByTime:         table.New[*Attack](),
-		endedByTime:           table.New[*Attack](),
-		unansweredByTime:      table.New[*Attack](),
+		attacks:               table.New[*record.Attack](),
+		attacksByTime:         table.New[*record.Attack](),
+		endedByTime:           table.New[*record.Attack](),
+		unansweredByTime:      table.New[*record.Attack](),
 		unansweredCounts:      table.New[int](),
 		startRates:            newStartRates(),
 		usage:                 newBudgetUsage(),
-		quarantines:           table.New[*Quarantine](),
-		tokens:                table.New[*Token](),
-		tokensByEnd:           table.New[*Token](),
-		members:               table.New[*Member](),
+		quarantines:           table.New[*record.Quarantine](),
+		tokens:                table.New[*record.Token](),
+		tokensByEnd:           table.New[*record.Token](),
+		members:               table.New[*record.Member](),
 		quarantinedRules:      table.New[*QuarantinedRule](),
 		signInRevocations:     table.New[*RevokeSignIns](),
 		revokedCertificates:   table.New[*RevokeCertificate](),
@@ -210,15 +211,15 @@ func NewState() *State {
 		pending:               table.New[*keyedMitigation](),
 		awaiting:              table.New[*keyedMitigation](),
 		unapproved:            table.New[*keyedMitigation](),
-		notices:               table.New[*Waiting](),
+		notices:               table.New[*record.Waiting](),
 		partlyEnforced:        table.New[*keyedMitigation](),
 		diversions:            table.New[*keyedMitigation](),
-		scrubbers:             table.New[*ScrubberStatus](),
+		scrubbers:             table.New[*record.ScrubberStatus](),
 		mailFailed:            table.New[*keyedMitigation](),
 		nextApprovalID:        1,
-		requests:              table.New[*PendingRequest](),
-		openRequests:          table.New[*PendingRequest](),
-		closedRequests:        table.New[*PendingRequest](),
+		requests:              table.New[*record.PendingRequest](),
+		openRequests:          table.New[*record.PendingRequest](),
+		closedRequests:        table.New[*record.PendingRequest](),
 	}
 }
 

@@ -1,11 +1,11 @@
 package policy
 
 import (
-	"cmp"
 	"net/netip"
 	"slices"
 	"time"
 
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 	"github.com/tidegate/tidegate/policy/table"
 )
@@ -16,16 +16,13 @@ const AttackWindow = 10 * time.Minute
 
 // attackTargetIndex maps each target prefix to the sorted list of ongoing attacks on it. The lists
 // are replaced, never modified in place.
-type attackTargetIndex struct{ table.Prefixes[[]*Attack] }
-
-// compare orders attacks by the length of the source name, then by source, then by attack ID.
-func (a *Attack) compare(o *Attack) int {
-	return cmp.Or(cmp.Compare(len(a.Source), len(o.Source)), cmp.Compare(a.Source, o.Source), cmp.Compare(a.AttackID, o.AttackID))
+type attackTargetIndex struct {
+	table.Prefixes[[]*record.Attack]
 }
 
 // update adds the attack to the index under each of its targets, or removes it if the argument add
 // is false. It ignores ended attacks.
-func (x *attackTargetIndex) update(a *Attack, add bool) {
+func (x *attackTargetIndex) update(a *record.Attack, add bool) {
 	if a.Ended {
 		return
 	}
@@ -35,11 +32,11 @@ func (x *attackTargetIndex) update(a *Attack, add bool) {
 			continue
 		}
 		as, _ := x.Get(p)
-		at, found := slices.BinarySearchFunc(as, a, (*Attack).compare)
+		at, found := slices.BinarySearchFunc(as, a, (*record.Attack).Compare)
 		if found == add {
 			continue
 		}
-		next := make([]*Attack, 0, len(as)+1)
+		next := make([]*record.Attack, 0, len(as)+1)
 		next = append(next, as[:at]...)
 		if add {
 			next = append(next, a)
@@ -58,8 +55,8 @@ func (x *attackTargetIndex) update(a *Attack, add bool) {
 // AttacksNear returns the ongoing attacks that have a target overlapping p. They are ordered by the
 // length of the source name, then by source, then by attack ID. The caller must not modify the
 // result.
-func (s *State) AttacksNear(p netip.Prefix) []*Attack {
-	var near sortedUnion[*Attack]
+func (s *State) AttacksNear(p netip.Prefix) []*record.Attack {
+	var near sortedUnion[*record.Attack]
 	for as := range s.attacksByTarget.Supernets(p) { // Supernets includes p itself.
 		near.add(as)
 	}
@@ -68,12 +65,12 @@ func (s *State) AttacksNear(p netip.Prefix) []*Attack {
 			near.add(as)
 		}
 	}
-	return near.sorted((*Attack).compare)
+	return near.sorted((*record.Attack).Compare)
 }
 
 // AttacksOn returns the ongoing attacks that have exactly p among their targets, in the same order
 // as AttacksNear.
-func (s *State) AttacksOn(p netip.Prefix) []*Attack {
+func (s *State) AttacksOn(p netip.Prefix) []*record.Attack {
 	attacks, _ := s.attacksByTarget.Get(p)
 	return attacks
 }
@@ -94,20 +91,20 @@ func (s *State) HasAttacksOf(source string) bool {
 
 // AllCauses returns the causes of m, including those beyond MaxCauses that are not listed in
 // m.Causes.
-func (m *Mitigation) AllCauses(s *State) []Cause {
+func (s *State) AllCauses(m *record.Mitigation) []record.Cause {
 	out := slices.Clip(m.Causes)
 	if m.MoreCauses > 0 {
-		for _, a := range m.UnlistedAttacks(s) {
-			out = append(out, Cause{Source: a.Source, AttackID: a.AttackID})
+		for _, a := range s.UnlistedAttacks(m) {
+			out = append(out, record.Cause{Source: a.Source, AttackID: a.AttackID})
 		}
 	}
 	return out
 }
 
 // UnlistedAttacks returns the ongoing attacks that keep m active but are not listed in m.Causes.
-func (m *Mitigation) UnlistedAttacks(s *State) []*Attack {
-	var out []*Attack
-	seen := make(map[*Attack]bool, m.MoreCauses)
+func (s *State) UnlistedAttacks(m *record.Mitigation) []*record.Attack {
+	var out []*record.Attack
+	seen := make(map[*record.Attack]bool, m.MoreCauses)
 	for _, t := range m.Targets {
 		for _, a := range s.AttacksNear(t) {
 			if a.Mitigation == m.ID && !seen[a] && !slices.ContainsFunc(m.Causes, a.IsCause) {
@@ -119,10 +116,7 @@ func (m *Mitigation) UnlistedAttacks(s *State) []*Attack {
 	return out
 }
 
-// IsCause reports whether c refers to the attack a.
-func (a *Attack) IsCause(c Cause) bool { return a.Source == c.Source && a.AttackID == c.AttackID }
-
-func (s *State) putAttack(a *Attack) {
+func (s *State) putAttack(a *record.Attack) {
 	k := attackKey(a.Source, a.AttackID)
 	if old, ok := s.attacks.Get(k); ok {
 		s.removeAttack(old)
@@ -141,7 +135,7 @@ func (s *State) putAttack(a *Attack) {
 	s.attacksByTarget.update(a, true)
 }
 
-func (s *State) removeAttack(a *Attack) {
+func (s *State) removeAttack(a *record.Attack) {
 	k := attackKey(a.Source, a.AttackID)
 	s.attacks.Remove(k)
 	t := append(table.AppendTime(nil, a.At), k...)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/table"
 )
 
@@ -40,9 +41,9 @@ const auditVersion = "tidegate audit 1\n"
 type AuditRecord struct {
 	Seq uint64 // consecutive, starting at 1
 	// Index is the index of the log entry. The records of the items in one batch share it.
-	Index Index
+	Index record.Index
 	At    time.Time
-	By    Principal
+	By    record.Principal
 	// RequestID is empty for signals and for the leader's own actions.
 	RequestID RequestID
 	Reason    string
@@ -247,7 +248,7 @@ func auditObject(c Change) string {
 	return ""
 }
 
-func mitigationObject(id MitigationID) string {
+func mitigationObject(id record.MitigationID) string {
 	return "Mitigation/M" + strconv.FormatUint(uint64(id), 10)
 }
 
@@ -279,11 +280,11 @@ func (s *State) AuditOutcome(r *AuditRecord) string {
 		}
 		switch kind {
 		case "Mitigation":
-			if m, ok := s.Mitigation(MitigationID(id)); ok {
-				note(m.outcomeAt(r.Index))
+			if m, ok := s.Mitigation(record.MitigationID(id)); ok {
+				note(outcomeAt(m, r.Index))
 			}
 		case "Approval":
-			if a, ok := s.Order(ApprovalID(id)); ok && a.Changed == r.Index {
+			if a, ok := s.Order(record.ApprovalID(id)); ok && a.Changed == r.Index {
 				note(string(a.Status))
 			}
 		}
@@ -293,8 +294,8 @@ func (s *State) AuditOutcome(r *AuditRecord) string {
 
 // outcomeAt returns the end cause or the kind of the last event that the entry at index i recorded
 // for m, or "" if there is none.
-func (m *Mitigation) outcomeAt(i Index) string {
-	if m.Phase == Over && m.Changed == i {
+func outcomeAt(m *record.Mitigation, i record.Index) string {
+	if m.Phase == record.Over && m.Changed == i {
 		return string(m.End)
 	}
 	for _, ev := range slices.Backward(m.History) {

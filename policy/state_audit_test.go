@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // audited applies n log items that each add an audit record, two per log index, and returns the
@@ -22,7 +23,7 @@ func audited(t testing.TB, s *State, n int) []*State {
 		if head != nil {
 			seq = head.Seq
 		}
-		index := Index(seq/2 + 1)
+		index := record.Index(seq/2 + 1)
 		cs := []Change{&PutLease{}}
 		if seq == 0 {
 			cs = []Change{&BeginAudit{}, &PutLease{}}
@@ -128,7 +129,7 @@ func TestAuditRecordSummarizesChanges(t *testing.T) {
 	s := audited(t, NewState(), 1)[0]
 	var cs []Change
 	for i := range 12 {
-		cs = append(cs, &PutAttack{Attack: Attack{Source: "fnm", AttackID: fmt.Sprint(i % 10)}})
+		cs = append(cs, &PutAttack{Attack: record.Attack{Source: "fnm", AttackID: fmt.Sprint(i % 10)}})
 	}
 	cs = append(cs, &PutDocument{Document: &inventory.Customer{ID: "uni", Name: "U"}}, &PutResult{Result: Result{RequestID: "x"}})
 	next, err := s.Apply(Entry{Index: 5, At: s.At(), By: "detector/fnm", Digest: [32]byte{9}}, cs)

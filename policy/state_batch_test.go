@@ -6,6 +6,8 @@ import (
 	"math/rand/v2"
 	"testing"
 	"time"
+
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestPropertyBatchMatchesApply checks that Batch.Apply gives the same results as State.Apply and
@@ -22,7 +24,7 @@ func TestPropertyBatchMatchesApply(t *testing.T) {
 			s, plain, w, baseTwin := NewState(), NewState(), newTwin(), newTwin()
 			published := map[*State][32]byte{}
 			for i := range 8 {
-				e := Entry{Index: Index(i + 1), At: start().Add(time.Duration(i) * 5 * time.Hour), By: "operator/alice"}
+				e := Entry{Index: record.Index(i + 1), At: start().Add(time.Duration(i) * 5 * time.Hour), By: "operator/alice"}
 				b, base := NewBatch(s), s
 				var applied [][]Change
 				for range 10 {
@@ -65,10 +67,10 @@ func TestPropertyBatchMatchesApply(t *testing.T) {
 // with 200 and with 20,000 existing mitigations. It counts allocations, which unlike times do not
 // depend on the machine.
 func TestBatchAllocationsIndependentOfStateSize(t *testing.T) {
-	allocations := func(size MitigationID) float64 {
+	allocations := func(size record.MitigationID) float64 {
 		var all []Change
 		for id := range size + 100 {
-			all = append(all, &PutMitigation{&Mitigation{ID: 1 + id, Phase: Active}})
+			all = append(all, &PutMitigation{&record.Mitigation{ID: 1 + id, Phase: record.Active}})
 		}
 		s := apply(t, NewState(), 1, all[:size]...)
 		return testing.AllocsPerRun(3, func() {

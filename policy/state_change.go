@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // applyChange applies one change in place. The State must not have been published yet.
@@ -18,7 +19,7 @@ func (s *State) applyChange(c Change, e Entry) error {
 			return fmt.Errorf("cannot store mitigation: %w", ErrBadChange)
 		}
 		m := *c.Mitigation
-		m.Changed, m.History = s.index, withEntryIndex(m.History, s.index)
+		m.Changed, m.History = s.index, record.WithEntryIndex(m.History, s.index)
 		old, _ := s.Mitigation(m.ID)
 		s.queueNotice(old, &m)
 		return s.putMitigation(&m)

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 	"github.com/tidegate/tidegate/policy/table"
 )
@@ -12,11 +13,13 @@ import (
 // destinationIndex maps each destination prefix to the IDs of the active mitigations that act on
 // it, in ascending order. It stores IDs rather than records, so that a renewal does not change it.
 // The lists are replaced, never modified in place.
-type destinationIndex struct{ table.Prefixes[[]MitigationID] }
+type destinationIndex struct {
+	table.Prefixes[[]record.MitigationID]
+}
 
 // replace updates the index when the destinations of mitigation id change. It removes the prefixes
 // in the first list and adds those in the second.
-func (x *destinationIndex) replace(id MitigationID, before, now []netip.Prefix) {
+func (x *destinationIndex) replace(id record.MitigationID, before, now []netip.Prefix) {
 	if slices.Equal(before, now) {
 		return
 	}
@@ -30,7 +33,7 @@ func (x *destinationIndex) replace(id MitigationID, before, now []netip.Prefix) 
 
 // update adds one destination of a mitigation to the index, or removes it if the argument add is
 // false. It tolerates invalid and duplicate prefixes, which old logs may contain.
-func (x *destinationIndex) update(id MitigationID, p netip.Prefix, add bool) {
+func (x *destinationIndex) update(id record.MitigationID, p netip.Prefix, add bool) {
 	p, ok := space.Canonical(p)
 	if !ok {
 		return
@@ -55,8 +58,8 @@ func (x *destinationIndex) update(id MitigationID, p netip.Prefix, add bool) {
 // mitigationIDsFor returns the IDs, in ascending order, of the mitigations with a destination that
 // contains or equals one of the prefixes ps. If the argument inner is true, it also includes those
 // with a destination inside one of the prefixes.
-func (x *destinationIndex) mitigationIDsFor(ps []netip.Prefix, inner bool) []MitigationID {
-	var near sortedUnion[MitigationID]
+func (x *destinationIndex) mitigationIDsFor(ps []netip.Prefix, inner bool) []record.MitigationID {
+	var near sortedUnion[record.MitigationID]
 	for _, p := range ps {
 		for ids := range x.Supernets(p) {
 			near.add(ids)

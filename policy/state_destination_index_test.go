@@ -3,6 +3,8 @@ package policy
 import (
 	"net/netip"
 	"testing"
+
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestBulkApplyKeepsOldDestinationIndex checks that an Apply with thousands of changes does not
@@ -12,7 +14,7 @@ func TestBulkApplyKeepsOldDestinationIndex(t *testing.T) {
 	put := func(from, to int) (cs []Change) {
 		for i := from; i < to; i++ {
 			p := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}), 32)
-			cs = append(cs, &PutMitigation{&Mitigation{ID: MitigationID(i + 1), Customer: "c", Phase: Active, Cut: Cut{Pieces: []netip.Prefix{p}}}})
+			cs = append(cs, &PutMitigation{&record.Mitigation{ID: record.MitigationID(i + 1), Customer: "c", Phase: record.Active, Cut: record.Cut{Pieces: []netip.Prefix{p}}}})
 		}
 		return cs
 	}
@@ -22,7 +24,7 @@ func TestBulkApplyKeepsOldDestinationIndex(t *testing.T) {
 	b := apply(t, a, 2, put(n, n+more)...)
 	var ends []Change
 	for i := range n {
-		ends = append(ends, &EndMitigation{ID: MitigationID(i + 1), Cause: EndWithdrawn})
+		ends = append(ends, &EndMitigation{ID: record.MitigationID(i + 1), Cause: record.EndWithdrawn})
 	}
 	c := apply(t, b, 3, ends...)
 	assertEqual(t, "mitigations found in the first State", len(a.byDestination.mitigationIDsFor(all, true)), n)

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestHashedFieldsAreOrderedAndValidated checks that PlacesOf returns the original fields in the
@@ -72,10 +74,10 @@ func TestOnlySetFieldsRaiseClusterLevel(t *testing.T) {
 		value any
 		want  Level
 	}{
-		{"not used", &Token{Name: "fnm"}, LevelFirst},
-		{"used", &Token{Name: "fnm", Person: "alice"}, LevelRelease},
-		{"in a list", []Token{{Name: "fnm"}, {Person: "alice"}}, LevelRelease},
-		{"within a struct", PutToken{Token{Person: "alice"}}, LevelRelease},
+		{"not used", &record.Token{Name: "fnm"}, LevelFirst},
+		{"used", &record.Token{Name: "fnm", Person: "alice"}, LevelRelease},
+		{"in a list", []record.Token{{Name: "fnm"}, {Person: "alice"}}, LevelRelease},
+		{"within a struct", PutToken{record.Token{Person: "alice"}}, LevelRelease},
 	} {
 		if got := levelOfFields(reflect.ValueOf(row.value)); got != row.want {
 			t.Errorf("%s: levelOfFields = %d, want %d", row.name, got, row.want)

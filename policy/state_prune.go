@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/table"
 )
 
@@ -79,24 +80,24 @@ func (s *State) endedMitigationsToEvict(n int) []*keyedMitigation {
 
 // isWithdrawnDuringAttack reports whether m was withdrawn or rejected and one of its attacks is
 // still ongoing.
-func (s *State) isWithdrawnDuringAttack(m *Mitigation) bool {
+func (s *State) isWithdrawnDuringAttack(m *record.Mitigation) bool {
 	if !m.EndedByPerson() {
 		return false
 	}
-	isOngoing := func(c Cause) bool {
+	isOngoing := func(c record.Cause) bool {
 		a, known := s.Attack(c.Source, c.AttackID)
 		return known && !a.Ended && a.Mitigation == m.ID
 	}
 	if slices.ContainsFunc(m.Causes, isOngoing) {
 		return true
 	}
-	return m.MoreCauses > 0 && len(m.UnlistedAttacks(s)) > 0
+	return m.MoreCauses > 0 && len(s.UnlistedAttacks(m)) > 0
 }
 
 // attackToEvict returns the attack record to evict when there are more than MaxAttacks. It avoids
 // attacks whose mitigation is still running, because the end signals of those attacks have yet to
 // be processed.
-func (s *State) attackToEvict() *Attack {
+func (s *State) attackToEvict() *record.Attack {
 	_, oldest, _ := s.attacksByTime.Min()
 	if !s.keepsNeededAttacks() {
 		return oldest
@@ -114,13 +115,13 @@ func (s *State) attackToEvict() *Attack {
 // and returns the first, or nil. An attack is needed while its mitigation has not ended, or is
 // stored as withdrawn or rejected. Any change that can affect the result must invalidate
 // s.neededAttacks, or nodes would diverge.
-func (s *State) oldestUnneededAttack() *Attack {
+func (s *State) oldestUnneededAttack() *record.Attack {
 	if s.neededAttacks.valid {
 		return nil
 	}
-	passed, newest := 0, MitigationID(0)
+	passed, newest := 0, record.MitigationID(0)
 	for a := range s.attacksByTime.Values() {
-		if m, ok := s.Mitigation(a.Mitigation); !ok || m.Phase == Over && !m.EndedByPerson() {
+		if m, ok := s.Mitigation(a.Mitigation); !ok || m.Phase == record.Over && !m.EndedByPerson() {
 			return a
 		}
 		newest = max(newest, a.Mitigation)
@@ -138,16 +139,18 @@ func (s *State) oldestUnneededAttack() *Attack {
 // which attack is evicted, so snapshots omit it.
 type neededAttacksCache struct {
 	valid  bool
-	until  time.Time    // latest change time of those attacks
-	newest MitigationID // highest mitigation ID among them
+	until  time.Time           // latest change time of those attacks
+	newest record.MitigationID // highest mitigation ID among them
 }
 
 // invalidateForAttack invalidates the cache if the given attack may be among the cached ones. It
 // must be called for each attack that is added or removed.
-func (n *neededAttacksCache) invalidateForAttack(a *Attack) { n.valid = n.valid && a.At.After(n.until) }
+func (n *neededAttacksCache) invalidateForAttack(a *record.Attack) {
+	n.valid = n.valid && a.At.After(n.until)
+}
 
 // invalidateForMitigation invalidates the cache if a cached attack may belong to mitigation id. It
 // must be called for each mitigation that ends or is evicted.
-func (n *neededAttacksCache) invalidateForMitigation(id MitigationID) {
+func (n *neededAttacksCache) invalidateForMitigation(id record.MitigationID) {
 	n.valid = n.valid && id > n.newest
 }

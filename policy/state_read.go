@@ -11,12 +11,13 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 	"github.com/tidegate/tidegate/policy/table"
 )
 
 // Index returns the index of the last applied entry, or 0 if there is none.
-func (s *State) Index() Index { return s.index }
+func (s *State) Index() record.Index { return s.index }
 
 // At returns the time of the last entry.
 func (s *State) At() time.Time { return s.at }
@@ -172,7 +173,7 @@ func (s *State) Detector(name string) (*inventory.Detector, bool) { return s.inv
 func (s *State) Detectors() iter.Seq[*inventory.Detector] { return s.inv.Detectors() }
 
 // Mitigation returns the mitigation with the given ID, in any phase.
-func (s *State) Mitigation(id MitigationID) (*Mitigation, bool) {
+func (s *State) Mitigation(id record.MitigationID) (*record.Mitigation, bool) {
 	var key [8]byte
 	binary.BigEndian.PutUint64(key[:], uint64(id))
 	h, ok := s.mitigations.Get(key[:])
@@ -183,16 +184,18 @@ func (s *State) Mitigation(id MitigationID) (*Mitigation, bool) {
 }
 
 // Mitigations yields all stored mitigations, including pending and ended ones, in ID order.
-func (s *State) Mitigations() iter.Seq[*Mitigation] { return unwrapMitigations(s.mitigations.Values()) }
+func (s *State) Mitigations() iter.Seq[*record.Mitigation] {
+	return unwrapMitigations(s.mitigations.Values())
+}
 
 // Active yields the mitigations in phase Active or Ending, in ID order. Its cost does not depend on
 // the number of ended mitigations.
-func (s *State) Active() iter.Seq[*Mitigation] { return unwrapMitigations(s.active.Values()) }
+func (s *State) Active() iter.Seq[*record.Mitigation] { return unwrapMitigations(s.active.Values()) }
 
 // OverSince yields the ended mitigations whose last change has an index greater than i, in the
 // order in which they ended.
-func (s *State) OverSince(i Index) iter.Seq[*Mitigation] {
-	return func(yield func(*Mitigation) bool) {
+func (s *State) OverSince(i record.Index) iter.Seq[*record.Mitigation] {
+	return func(yield func(*record.Mitigation) bool) {
 		for _, h := range s.ended.From(table.NumberKey(uint64(i) + 1)) {
 			if !yield(h.Mitigation) {
 				return
@@ -205,7 +208,7 @@ func (s *State) OverSince(i Index) iter.Seq[*Mitigation] {
 // ID is less than the argument before, or the newest of all if that is 0. The argument most limits
 // its length. Ended mitigations are included only if the argument over is true. The second result
 // is the total number of mitigations in the selected phases.
-func (s *State) Newest(before MitigationID, most int, over bool) (list []*Mitigation, all int) {
+func (s *State) Newest(before record.MitigationID, most int, over bool) (list []*record.Mitigation, all int) {
 	var end []byte
 	if before != 0 {
 		end = table.NumberKey(uint64(before))
@@ -225,7 +228,7 @@ func (s *State) Newest(before MitigationID, most int, over bool) (list []*Mitiga
 			list = append(list, m.Mitigation)
 		}
 	}
-	slices.SortFunc(list, func(a, b *Mitigation) int { return cmp.Compare(b.ID, a.ID) })
+	slices.SortFunc(list, func(a, b *record.Mitigation) int { return cmp.Compare(b.ID, a.ID) })
 	return list[:min(most, len(list))], all
 }
 
@@ -233,7 +236,7 @@ func (s *State) Newest(before MitigationID, most int, over bool) (list []*Mitiga
 func (s *State) ActiveCount() int { return s.active.N }
 
 // ActiveOf yields the active mitigations of a customer, by id.
-func (s *State) ActiveOf(c inventory.CustomerID) iter.Seq[*Mitigation] {
+func (s *State) ActiveOf(c inventory.CustomerID) iter.Seq[*record.Mitigation] {
 	return unwrapMitigations(s.byCustomer.ValuesUnder(table.AppendText(nil, string(c))))
 }
 
@@ -252,18 +255,18 @@ func (s *State) ActiveCountOfPolicy(name string) int {
 // ActiveNear yields the active mitigations of a customer that have a destination containing or
 // equal to one of the prefixes ps, in ID order. If the argument inner is true, it also yields those
 // that have a destination inside one of the prefixes.
-func (s *State) ActiveNear(c inventory.CustomerID, ps []netip.Prefix, inner bool) iter.Seq[*Mitigation] {
+func (s *State) ActiveNear(c inventory.CustomerID, ps []netip.Prefix, inner bool) iter.Seq[*record.Mitigation] {
 	return s.customerMitigationsByID(c, s.byDestination.mitigationIDsFor(ps, inner))
 }
 
 // Overlapping returns the sorted IDs of the active mitigations, of any customer, that have a
 // destination overlapping one of ps.
-func (s *State) Overlapping(ps []netip.Prefix) []MitigationID {
+func (s *State) Overlapping(ps []netip.Prefix) []record.MitigationID {
 	return s.byDestination.mitigationIDsFor(ps, true)
 }
 
-func (s *State) customerMitigationsByID(c inventory.CustomerID, ids []MitigationID) iter.Seq[*Mitigation] {
-	return func(yield func(*Mitigation) bool) {
+func (s *State) customerMitigationsByID(c inventory.CustomerID, ids []record.MitigationID) iter.Seq[*record.Mitigation] {
+	return func(yield func(*record.Mitigation) bool) {
 		for _, id := range ids {
 			if m, ok := s.Mitigation(id); ok && m.Customer == c && !yield(m) {
 				return
@@ -272,8 +275,8 @@ func (s *State) customerMitigationsByID(c inventory.CustomerID, ids []Mitigation
 	}
 }
 
-func unwrapMitigations(seq iter.Seq[*keyedMitigation]) iter.Seq[*Mitigation] {
-	return func(yield func(*Mitigation) bool) {
+func unwrapMitigations(seq iter.Seq[*keyedMitigation]) iter.Seq[*record.Mitigation] {
+	return func(yield func(*record.Mitigation) bool) {
 		for h := range seq {
 			if !yield(h.Mitigation) {
 				return
@@ -283,7 +286,7 @@ func unwrapMitigations(seq iter.Seq[*keyedMitigation]) iter.Seq[*Mitigation] {
 }
 
 // NextID returns the ID for the next new mitigation. IDs are never reused.
-func (s *State) NextID() MitigationID { return s.nextID }
+func (s *State) NextID() record.MitigationID { return s.nextID }
 
 // NextDue returns the earliest time at which a decide.ExpireRequest has work to do, or false if
 // there is no such time. It considers the timers of mitigations (see Mitigation.Due), the expiry of
@@ -306,8 +309,8 @@ func (s *State) NextDue() (time.Time, bool) {
 }
 
 // DueBy yields the active and pending mitigations whose Due time is not after t, earliest first.
-func (s *State) DueBy(t time.Time) iter.Seq[*Mitigation] {
-	return func(yield func(*Mitigation) bool) {
+func (s *State) DueBy(t time.Time) iter.Seq[*record.Mitigation] {
+	return func(yield func(*record.Mitigation) bool) {
 		for h := range s.byExpiry.Values() {
 			if h.Due().After(t) || !yield(h.Mitigation) {
 				return
@@ -317,11 +320,11 @@ func (s *State) DueBy(t time.Time) iter.Seq[*Mitigation] {
 }
 
 // Attack returns the stored record of a detector's attack.
-func (s *State) Attack(source, attackID string) (Attack, bool) {
+func (s *State) Attack(source, attackID string) (record.Attack, bool) {
 	var stack [96]byte // Most keys fit, which avoids an allocation.
 	a, ok := s.attacks.Get(appendAttackKey(stack[:0], source, attackID))
 	if !ok {
-		return Attack{}, false
+		return record.Attack{}, false
 	}
 	return *a, true
 }

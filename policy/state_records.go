@@ -7,6 +7,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // Record is one element of a State's snapshot.
@@ -20,12 +21,12 @@ type Record interface{ isRecord() }
 
 // MetaRecord is the first record of a State.
 type MetaRecord struct {
-	Index   Index
+	Index   record.Index
 	At      time.Time
 	LeaseAt time.Time
-	NextID  MitigationID
+	NextID  record.MitigationID
 	// NextOrder is the last ApprovalID that was assigned, or 0 if none has been.
-	NextOrder ApprovalID
+	NextOrder record.ApprovalID
 	// Level is the cluster level, or 0 if it was never raised.
 	Level Level
 	// Count is the number of records that follow. It lets Restore reject a truncated snapshot.
@@ -36,7 +37,7 @@ type MetaRecord struct {
 // its last change.
 type RouteRecord struct {
 	Key     flowspec.Key
-	Changed Index
+	Changed record.Index
 }
 
 func (*MetaRecord) isRecord()    {}

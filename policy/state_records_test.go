@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // smallState returns a State at log index 3 whose snapshot has eight records: the meta record (0),
@@ -20,7 +21,7 @@ func smallState(t *testing.T) *State {
 		&PutDocument{&inventory.Customer{ID: "school", Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}}},
 		&PutDocument{inventory.DefaultSafeguards()},
 		&PutMitigation{testMitigation(1)}, &PutMitigation{testMitigation(2, over)},
-		&PutAttack{Attack{Source: "d", AttackID: "1"}}, &PutResult{Result{RequestID: "r"}}, &PutLease{})
+		&PutAttack{record.Attack{Source: "d", AttackID: "1"}}, &PutResult{Result{RequestID: "r"}}, &PutLease{})
 }
 
 // TestRestoreRejectsInvalidRecords checks that Restore returns the right error for a snapshot whose
@@ -49,7 +50,7 @@ func TestRestoreRejectsInvalidRecords(t *testing.T) {
 		{"routes before mitigations", func(rs []Record) []Record { rs[3], rs[5] = rs[5], rs[3]; return rs }, nil, ErrIncomplete},
 		{"mitigation after a route", func(rs []Record) []Record { rs[4], rs[5] = rs[5], rs[4]; return rs }, nil, ErrOrder},
 		{"unknown route", at(5, &RouteRecord{Key: "\x01\x03"}), nil, ErrIncomplete},
-		{"route that became something else", at(5, &PutAttack{Attack{Source: "x"}}), nil, ErrIncomplete},
+		{"route that became something else", at(5, &PutAttack{record.Attack{Source: "x"}}), nil, ErrIncomplete},
 		{"unknown record", at(6, &unknownRecord{}), nil, ErrUnknownChange},
 		{"nil record", at(6, nil), nil, ErrUnknownChange},
 		{"nil meta", at(0, (*MetaRecord)(nil)), nil, ErrOrder},
@@ -58,7 +59,7 @@ func TestRestoreRejectsInvalidRecords(t *testing.T) {
 		{"nil route", at(5, (*RouteRecord)(nil)), nil, ErrBadChange},
 		{"nil attack", at(6, (*PutAttack)(nil)), nil, ErrBadChange},
 		{"nil result", at(7, (*PutResult)(nil)), nil, ErrBadChange},
-		{"mitigation without a phase", at(3, &PutMitigation{&Mitigation{ID: 1}}), nil, ErrBadChange},
+		{"mitigation without a phase", at(3, &PutMitigation{&record.Mitigation{ID: 1}}), nil, ErrBadChange},
 		{"next id too low", at(0, &MetaRecord{Index: 3, NextID: 2, Count: uint64(len(all) - 1)}), nil, ErrIncomplete},
 	} {
 		t.Run(row.name, func(t *testing.T) {
@@ -93,7 +94,7 @@ func TestRestoreKeepsNextMitigationID(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	assertEqual(t, "NextID", s.NextID(), MitigationID(50))
+	assertEqual(t, "NextID", s.NextID(), record.MitigationID(50))
 }
 
 type unknownRecord struct{ MetaRecord }
@@ -131,10 +132,10 @@ func TestDigestDiffersAfterEachChange(t *testing.T) {
 		{"expiry", &PutMitigation{testMitigation(1, expiring(1))}},
 		{"action", &PutMitigation{testMitigation(1, limit(8))}},
 		{"end", &PutMitigation{testMitigation(1, over)}},
-		{"note", &PutMitigation{testMitigation(1, func(m *Mitigation) { m.Notes = []string{"x"} })}},
-		{"two notes", &PutMitigation{testMitigation(1, func(m *Mitigation) { m.Notes = []string{"x", ""} })}},
-		{"attack", &PutAttack{Attack{Source: "d", AttackID: "1", Digest: [32]byte{31: 1}}}},
-		{"result", &PutResult{Result{RequestID: "r", Verdict: Verdict{Kind: Refused}}}},
+		{"note", &PutMitigation{testMitigation(1, func(m *record.Mitigation) { m.Notes = []string{"x"} })}},
+		{"two notes", &PutMitigation{testMitigation(1, func(m *record.Mitigation) { m.Notes = []string{"x", ""} })}},
+		{"attack", &PutAttack{record.Attack{Source: "d", AttackID: "1", Digest: [32]byte{31: 1}}}},
+		{"result", &PutResult{Result{RequestID: "r", Verdict: record.Verdict{Kind: record.Refused}}}},
 	} {
 		var cs []Change
 		if row.c != nil {
@@ -160,7 +161,7 @@ func TestDigestIgnoresEmptySlicesAndTimeZones(t *testing.T) {
 	t.Parallel()
 	zone := time.FixedZone("elsewhere", 3600)
 	a := apply(t, NewState(), 1, &PutMitigation{testMitigation(1)})
-	b := apply(t, NewState(), 1, &PutMitigation{testMitigation(1, func(m *Mitigation) {
+	b := apply(t, NewState(), 1, &PutMitigation{testMitigation(1, func(m *record.Mitigation) {
 		m.Notes, m.Cut.Pieces = []string{}, []netip.Prefix{}
 		m.Groups = []string{}
 		m.Expires = m.Expires.In(zone)

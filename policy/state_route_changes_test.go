@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestPropertyIncrementalRouteSetMatchesFullRebuild checks that Wanted returns the same Set whether
@@ -18,16 +19,16 @@ func TestPropertyIncrementalRouteSetMatchesFullRebuild(t *testing.T) {
 	amended := 0
 	for seed := range uint64(40) {
 		r := rand.New(rand.NewPCG(seed, 3))
-		s, index := NewState(), Index(0)
+		s, index := NewState(), record.Index(0)
 		in := WantedInput{
-			Deadline: func(m *Mitigation) wanted.Instant {
+			Deadline: func(m *record.Mitigation) wanted.Instant {
 				return 1 + wanted.Instant(m.Expires.Sub(start())/time.Minute) + wanted.Instant(m.Changed%7)
 			},
 			Secret: func(name string) (string, bool) { return "secret of " + name, true },
 		}
 		for step := range 150 {
 			for range r.IntN(3) { // zero, one or two entries between calls
-				index += Index(1 + r.IntN(2))
+				index += record.Index(1 + r.IntN(2))
 				for range 1 + r.IntN(2) { // items of one entry
 					var cs []Change
 					for range r.IntN(3) {
@@ -89,7 +90,7 @@ func TestRouteSetIsRebuiltAfterTooManyChanges(t *testing.T) {
 	if !changesKnown(s, before) {
 		t.Error("changedSince after one change reports unknown, want known")
 	}
-	for id := range MitigationID(maxRouteChanges) {
+	for id := range record.MitigationID(maxRouteChanges) {
 		s = apply(t, s, 2, &PutMitigation{testMitigation(3 + id)})
 	}
 	if changesKnown(s, before) {
@@ -107,7 +108,7 @@ func TestChangedSinceSpansSeveralEntries(t *testing.T) {
 	var before []*Wanted
 	for i := range 3 * maxEarlierStates {
 		before = append(before, s.Wanted(WantedInput{}))
-		s = apply(t, s, Index(2+i), &PutMitigation{testMitigation(MitigationID(2 + i))})
+		s = apply(t, s, record.Index(2+i), &PutMitigation{testMitigation(record.MitigationID(2 + i))})
 		for ago := 1; ago <= len(before); ago++ {
 			keys, ok := s.routeChanges.changedSince(before[len(before)-ago].state)
 			if want := ago <= maxEarlierStates; ok != want || ok && len(keys) != ago {

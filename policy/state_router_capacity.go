@@ -8,6 +8,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/profile"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/table"
 )
 
@@ -172,4 +173,34 @@ func (s *State) UnsupportedComponents(f flowspec.Family) []flowspec.ComponentTyp
 		}
 	}
 	return out
+}
+
+// Receivers returns the names of the routers that receive the rules of m. During a canary trial,
+// this is only the canary router.
+func (s *State) Receivers(m *record.Mitigation) []string {
+	var out []string
+	for r := range s.Routers() {
+		if r.Hears(m.Action.RouteKind(), m.Reach(), m.Family()) && (m.Canary.Router == "" || m.Canary.Router == r.Name) {
+			out = append(out, r.Name)
+		}
+	}
+	return out
+}
+
+// Enforcing counts the devices that enforce the rules sent to the named routers. It returns the
+// number of those routers that are not route reflectors, and the number of clients behind the route
+// reflectors. The reflectors of one group have the same clients, so those are counted once.
+func (s *State) Enforcing(names []string) (routers, clients int) {
+	behind := map[string]int{}
+	for r := range s.Routers() {
+		switch {
+		case !slices.Contains(names, r.Name):
+		case r.Clients == 0:
+			routers++
+		case r.Clients > behind[r.Group]:
+			clients += r.Clients - behind[r.Group]
+			behind[r.Group] = r.Clients
+		}
+	}
+	return routers, clients
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // ChangedRouter returns the reference of the Router document that c stores or deletes. It returns
@@ -86,7 +87,7 @@ func (s *State) refreshRouteMEDs(moved bool) {
 
 // actionsDifferByGroup reports whether the given claims to one route result in different actions
 // for different router groups.
-func actionsDifferByGroup(owners []Claim) bool {
+func actionsDifferByGroup(owners []record.Claim) bool {
 	if len(owners) < 2 {
 		return false
 	}
@@ -94,7 +95,7 @@ func actionsDifferByGroup(owners []Claim) bool {
 	for _, o := range owners {
 		named = append(named, o.Mitigation.Groups...)
 	}
-	var previous *Claim
+	var previous *record.Claim
 	for _, g := range named {
 		o := firstClaimForGroup(owners, g)
 		if o != nil && previous != nil && !slices.Equal(o.Rule.Actions, previous.Rule.Actions) {

@@ -8,6 +8,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/profile"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestRouterMoveUpdatesMEDOfPerGroupRoutes checks that adding, removing or moving a router updates
@@ -24,21 +25,21 @@ func TestRouterMoveUpdatesMEDOfPerGroupRoutes(t *testing.T) {
 		return &PutDocument{r}
 	}
 	// These two share a route, which discards in "edge" and limits the rate in "transit".
-	apart := []*Mitigation{testMitigation(1, inGroups("edge")), testMitigation(2, limit(10), inGroups("transit"))}
+	apart := []*record.Mitigation{testMitigation(1, inGroups("edge")), testMitigation(2, limit(10), inGroups("transit"))}
 	for _, row := range []struct {
 		name string
-		ms   []*Mitigation
+		ms   []*record.Mitigation
 		then Change
-		want Index // expected Changed: 10 if unchanged, 11 if updated
+		want record.Index // expected Changed: 10 if unchanged, 11 if updated
 	}{
 		{"another group", apart, put("transit", "192.0.2.1"), 11},
 		{"another address", apart, put("edge", "192.0.2.9"), 11},
 		{"removed", apart, &DeleteDocument{inventory.DocumentRef{Kind: inventory.KindRouter, Name: "edge1"}}, 11},
 		{"another router", apart, routersOf("edge", "transit", "more")[2], 11},
-		{"another group, with a second owner for all groups", []*Mitigation{testMitigation(1, inGroups("edge")), testMitigation(2, limit(10))}, put("transit", "192.0.2.1"), 11},
+		{"another group, with a second owner for all groups", []*record.Mitigation{testMitigation(1, inGroups("edge")), testMitigation(2, limit(10))}, put("transit", "192.0.2.1"), 11},
 		{"another limit", apart, put("edge", "192.0.2.1", func(r *inventory.Router) { r.MaxPrefix = 200 }), 10},
-		{"the same action for both", []*Mitigation{testMitigation(1, inGroups("edge")), testMitigation(2, inGroups("transit"))}, put("transit", "192.0.2.1"), 10},
-		{"one owner", []*Mitigation{testMitigation(1, inGroups("edge"))}, put("transit", "192.0.2.1"), 10},
+		{"the same action for both", []*record.Mitigation{testMitigation(1, inGroups("edge")), testMitigation(2, inGroups("transit"))}, put("transit", "192.0.2.1"), 10},
+		{"one owner", []*record.Mitigation{testMitigation(1, inGroups("edge"))}, put("transit", "192.0.2.1"), 10},
 		{"another document", apart, &PutDocument{&inventory.ProtectedBlock{Name: "x", Prefixes: []netip.Prefix{netip.MustParsePrefix("198.51.100.0/24")}}}, 10},
 	} {
 		t.Run(row.name, func(t *testing.T) {
@@ -50,7 +51,7 @@ func TestRouterMoveUpdatesMEDOfPerGroupRoutes(t *testing.T) {
 			before := apply(t, NewState(), 10, cs...)
 			s := apply(t, before, 11, row.then)
 			assertEqual(t, "log index of the route's last change", theRoute(t, s).Changed, row.want)
-			assertEqual(t, "log index of the route's last change in the earlier State", theRoute(t, before).Changed, Index(10))
+			assertEqual(t, "log index of the route's last change in the earlier State", theRoute(t, before).Changed, record.Index(10))
 			// The result must be the same if the change was precomputed.
 			tried, err := before.Precompute([]Change{row.then})
 			if err != nil {
@@ -111,11 +112,11 @@ func TestApplyOfManyRoutersScansRulesOnce(t *testing.T) {
 	cs := routersOf("edge", "transit")
 	for i := range rules {
 		dst := netip.PrefixFrom(netip.AddrFrom4([4]byte{198, 51, byte(i >> 8), byte(i)}), 32)
-		to := func(m *Mitigation) { m.Rules[0].Match = matchTo(dst) }
+		to := func(m *record.Mitigation) { m.Rules[0].Match = matchTo(dst) }
 		if i%2 == 0 {
-			cs = append(cs, &PutMitigation{testMitigation(MitigationID(2*i+1), to, inGroups("edge"))}, &PutMitigation{testMitigation(MitigationID(2*i+2), to, limit(10), inGroups("transit"))})
+			cs = append(cs, &PutMitigation{testMitigation(record.MitigationID(2*i+1), to, inGroups("edge"))}, &PutMitigation{testMitigation(record.MitigationID(2*i+2), to, limit(10), inGroups("transit"))})
 		} else {
-			cs = append(cs, &PutMitigation{testMitigation(MitigationID(2*i+1), to)})
+			cs = append(cs, &PutMitigation{testMitigation(record.MitigationID(2*i+1), to)})
 		}
 	}
 	s := apply(t, NewState(), 1, cs...)

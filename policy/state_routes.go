@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 	"github.com/tidegate/tidegate/policy/table"
 )
@@ -24,11 +25,11 @@ type RouteState struct {
 	// Owners lists the mitigations that claim the route, in order of precedence. The field Rule
 	// belongs to the first. Each router group receives the rule of the first mitigation that is
 	// addressed to it, so that a more severe action does not reach other groups.
-	Owners []MitigationID
+	Owners []record.MitigationID
 	// Changed is the index of the last entry that changed the route in a way that routers can see:
 	// its creation, a change of actions or groups, or the move of a router while the actions differ
 	// between groups.
-	Changed Index
+	Changed record.Index
 	// Groups is the sorted union of the owners' router groups. It is empty if the route goes to all
 	// groups. For an upstream route, it lists the edge routers.
 	Groups []string
@@ -42,8 +43,8 @@ type RouteState struct {
 // the data that cannot be derived from the mitigations that claim it.
 type route struct {
 	key     flowspec.Key
-	owners  []Claim // in order of precedence
-	changed Index
+	owners  []record.Claim // in order of precedence
+	changed record.Index
 }
 
 // updateRoutes updates the route table when a mitigation changes. It replaces the claims of the old
@@ -53,7 +54,7 @@ func (s *State) updateRoutes(before, now *keyedMitigation) {
 	if now != nil {
 		claimed = make(map[flowspec.Key]bool, len(now.keys))
 		i := 0
-		for o := range now.claims {
+		for o := range now.Claims {
 			k := now.keys[i]
 			i++
 			if !claimed[k] { // If two rules have the same key, the first one wins.
@@ -74,11 +75,11 @@ func (s *State) updateRoutes(before, now *keyedMitigation) {
 
 // setClaim sets the claim of mitigation id to the route with key k, or removes it if claim is nil.
 // It creates or deletes the route as needed, and updates the counters.
-func (s *State) setClaim(k flowspec.Key, id MitigationID, claim *Claim) {
+func (s *State) setClaim(k flowspec.Key, id record.MitigationID, claim *record.Claim) {
 	key := []byte(k)
 	s.routeChanges.recordChangedKey(k)
 	old, known := s.routes.Get(key)
-	var owners []Claim
+	var owners []record.Claim
 	if known {
 		owners = old.claimsWithout(id, claim != nil)
 	}
@@ -118,11 +119,11 @@ func (s *State) resortAllClaims() {
 
 // claimsWithout returns a copy of the claims to r without that of mitigation id, with capacity for
 // one more. It returns nil if no claim remains and willAppend is false.
-func (r *route) claimsWithout(id MitigationID, willAppend bool) []Claim {
+func (r *route) claimsWithout(id record.MitigationID, willAppend bool) []record.Claim {
 	if len(r.owners) == 1 && r.owners[0].Mitigation.ID == id && !willAppend {
 		return nil
 	}
-	owners := make([]Claim, 0, len(r.owners)+1)
+	owners := make([]record.Claim, 0, len(r.owners)+1)
 	for _, o := range r.owners {
 		if o.Mitigation.ID != id {
 			owners = append(owners, o)
@@ -140,8 +141,8 @@ func (r *route) groups() []string { return groupsOfClaims(r.owners) }
 func (r *route) state() *RouteState {
 	first := r.owners[0].Mitigation
 	out := &RouteState{
-		Kind: r.kind(), Rule: *r.rule(), Owners: make([]MitigationID, len(r.owners)), Changed: r.changed, Groups: r.groups(),
-		Urgency: r.owners[0].urgency(), Expires: first.Expires,
+		Kind: r.kind(), Rule: *r.rule(), Owners: make([]record.MitigationID, len(r.owners)), Changed: r.changed, Groups: r.groups(),
+		Urgency: r.owners[0].Urgency(), Expires: first.Expires,
 	}
 	for i, o := range r.owners {
 		out.Owners[i] = o.Mitigation.ID
@@ -153,15 +154,15 @@ func (r *route) state() *RouteState {
 }
 
 // speakerRoute returns the wanted.Route for the claim o. The caller must set NotAfter and Groups.
-func (r *route) speakerRoute(o Claim) *wanted.Route {
-	return &wanted.Route{Kind: r.kind(), Rule: *o.Rule, Key: r.key, MED: medForIndex(r.changed), Urgency: o.urgency()}
+func (r *route) speakerRoute(o record.Claim) *wanted.Route {
+	return &wanted.Route{Kind: r.kind(), Rule: *o.Rule, Key: r.key, MED: medForIndex(r.changed), Urgency: o.Urgency()}
 }
 
 // sameAdvertisement reports whether two lists of claims to one route result in the same actions for
 // every router group. The result does not depend on which groups exist besides those that the
 // claims name. For upstream routes, it compares the blackhole services that each list requests as a
 // whole.
-func sameAdvertisement(a, b []Claim) bool {
+func sameAdvertisement(a, b []record.Claim) bool {
 	if a[0].Mitigation.Action.RouteKind() == wanted.Upstream {
 		return slices.Equal(requestedBlackholeServices(a), requestedBlackholeServices(b))
 	}
@@ -183,7 +184,7 @@ func sameAdvertisement(a, b []Claim) bool {
 
 // firstClaimForGroup returns the first of the claims whose mitigation is addressed to the given
 // router group, or nil if there is none.
-func firstClaimForGroup(owners []Claim, group string) *Claim {
+func firstClaimForGroup(owners []record.Claim, group string) *record.Claim {
 	for i := range owners {
 		if owners[i].ForGroup(group) {
 			return &owners[i]
@@ -194,7 +195,7 @@ func firstClaimForGroup(owners []Claim, group string) *Claim {
 
 // groupsOfClaims returns the sorted union of the router groups to which the claims are addressed. A
 // nil result means all groups.
-func groupsOfClaims(owners []Claim) []string {
+func groupsOfClaims(owners []record.Claim) []string {
 	if g := owners[0].Mitigation.Reach(); len(owners) == 1 && isStrictlyAscending(g) {
 		if len(g) == 0 {
 			return nil
@@ -225,7 +226,7 @@ func isStrictlyAscending(list []string) bool {
 // medForIndex returns the MULTI_EXIT_DISC (RFC 4271 section 5.1.4) of a route that last changed at
 // the given log index. Newer changes get lower values, so they win best-path selection against the
 // announcements of a stale node.
-func medForIndex(changed Index) uint32 {
+func medForIndex(changed record.Index) uint32 {
 	if changed >= math.MaxUint32 {
 		return 0
 	}
@@ -304,7 +305,7 @@ func (s *State) Heard(k flowspec.Key, group string) (flowspec.Rule, bool) {
 type WantedInput struct {
 	// Deadline returns the time at which a mitigation ends, on this node's boot-time monotonic
 	// clock. If it is nil, the routes have a zero NotAfter.
-	Deadline   func(*Mitigation) wanted.Instant
+	Deadline   func(*record.Mitigation) wanted.Instant
 	Now        wanted.Instant // current time on the clock of Deadline
 	LeaseUntil wanted.Instant
 	// Secret looks up a TCP-MD5 secret by name in this node's configuration. A router whose secret
@@ -374,7 +375,7 @@ func (s *State) wantedForOwnRouters(in WantedInput) *Wanted {
 		w.Set.Routes = r.appendRoutesToAnnounce(w.Set.Routes, b, &in, &w.Next)
 	}
 	if s.qualificationRun != nil {
-		s.qualificationRun.addTestRules(&w.Set, &in)
+		addTestRules(s.qualificationRun, &w.Set, &in)
 		// This prevents a later Set from being derived from this one and inheriting its test rules.
 		w.speakerInventory = nil
 	}

@@ -11,13 +11,14 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // testMitigation returns an active mitigation with one discard rule for 203.0.113.1, modified by
 // the given functions.
-func testMitigation(id MitigationID, change ...func(*Mitigation)) *Mitigation {
-	m := &Mitigation{
-		ID: id, Customer: "school", Origin: FromPolicy, Action: attack.Action{Kind: attack.Discard}, Phase: Active,
+func testMitigation(id record.MitigationID, change ...func(*record.Mitigation)) *record.Mitigation {
+	m := &record.Mitigation{
+		ID: id, Customer: "school", Origin: record.FromPolicy, Action: attack.Action{Kind: attack.Discard}, Phase: record.Active,
 		Expires: start().Add(time.Hour),
 		Rules: []flowspec.Rule{{
 			Match:   matchTo(netip.MustParsePrefix("203.0.113.1/32")),
@@ -30,27 +31,27 @@ func testMitigation(id MitigationID, change ...func(*Mitigation)) *Mitigation {
 	return m
 }
 
-func byOperator(m *Mitigation) { m.Origin = FromOperator }
-func over(m *Mitigation)       { m.Phase = Over }
+func byOperator(m *record.Mitigation) { m.Origin = record.FromOperator }
+func over(m *record.Mitigation)       { m.Phase = record.Over }
 
-func limit(rate flowspec.BytesPerSecond) func(*Mitigation) {
-	return func(m *Mitigation) {
+func limit(rate flowspec.BytesPerSecond) func(*record.Mitigation) {
+	return func(m *record.Mitigation) {
 		m.Action = attack.Action{Kind: attack.RateLimit, Rate: rate}
 		m.Rules = []flowspec.Rule{{Match: m.Rules[0].Match, Actions: []flowspec.Action{flowspec.RateLimit(rate)}}}
 	}
 }
 
-func withoutActions(m *Mitigation) {
+func withoutActions(m *record.Mitigation) {
 	m.Action = attack.Action{Kind: attack.RateLimit, Rate: 10}
 	m.Rules = []flowspec.Rule{{Match: m.Rules[0].Match}}
 }
 
-func inGroups(groups ...string) func(*Mitigation) {
-	return func(m *Mitigation) { m.Groups = groups }
+func inGroups(groups ...string) func(*record.Mitigation) {
+	return func(m *record.Mitigation) { m.Groups = groups }
 }
 
-func expiring(d time.Duration) func(*Mitigation) {
-	return func(m *Mitigation) { m.Expires = m.Expires.Add(d) }
+func expiring(d time.Duration) func(*record.Mitigation) {
+	return func(m *record.Mitigation) { m.Expires = m.Expires.Add(d) }
 }
 
 func wantedOf(s *State, in WantedInput) wanted.Set {
@@ -83,21 +84,21 @@ func TestMitigationsSharingRouteAreOrderedByPrecedence(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name string
-		ms   []*Mitigation
-		want []MitigationID
+		ms   []*record.Mitigation
+		want []record.MitigationID
 	}{
-		{"operator before policy, though milder and later", []*Mitigation{testMitigation(1), testMitigation(2, byOperator, limit(1000))}, []MitigationID{2, 1}},
-		{"discard before a rate limit", []*Mitigation{testMitigation(1, limit(1000)), testMitigation(2)}, []MitigationID{2, 1}},
-		{"the lower rate is more severe", []*Mitigation{testMitigation(1, limit(2000)), testMitigation(2, limit(1000))}, []MitigationID{2, 1}},
-		{"a rule that limits nothing is the mildest", []*Mitigation{testMitigation(1, withoutActions), testMitigation(2, limit(1e9))}, []MitigationID{2, 1}},
-		{"lower id", []*Mitigation{testMitigation(2), testMitigation(1)}, []MitigationID{1, 2}},
-		{"among operators the more severe", []*Mitigation{testMitigation(1, byOperator, limit(9)), testMitigation(2, byOperator), testMitigation(3)}, []MitigationID{2, 1, 3}},
+		{"operator before policy, though milder and later", []*record.Mitigation{testMitigation(1), testMitigation(2, byOperator, limit(1000))}, []record.MitigationID{2, 1}},
+		{"discard before a rate limit", []*record.Mitigation{testMitigation(1, limit(1000)), testMitigation(2)}, []record.MitigationID{2, 1}},
+		{"the lower rate is more severe", []*record.Mitigation{testMitigation(1, limit(2000)), testMitigation(2, limit(1000))}, []record.MitigationID{2, 1}},
+		{"a rule that limits nothing is the mildest", []*record.Mitigation{testMitigation(1, withoutActions), testMitigation(2, limit(1e9))}, []record.MitigationID{2, 1}},
+		{"lower id", []*record.Mitigation{testMitigation(2), testMitigation(1)}, []record.MitigationID{1, 2}},
+		{"among operators the more severe", []*record.Mitigation{testMitigation(1, byOperator, limit(9)), testMitigation(2, byOperator), testMitigation(3)}, []record.MitigationID{2, 1, 3}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
 			s := NewState()
 			for i, m := range row.ms {
-				s = apply(t, s, Index(i+1), &PutMitigation{m})
+				s = apply(t, s, record.Index(i+1), &PutMitigation{m})
 			}
 			r := theRoute(t, s)
 			assertEqual(t, "owners", r.Owners, row.want)
@@ -110,7 +111,7 @@ func TestMitigationsSharingRouteAreOrderedByPrecedence(t *testing.T) {
 				m, _ := s.Mitigation(id)
 				ended := *m
 				over(&ended)
-				s = apply(t, s, Index(100+i), &PutMitigation{&ended})
+				s = apply(t, s, record.Index(100+i), &PutMitigation{&ended})
 			}
 			_, ok := s.Route(r.Rule.Match.Key())
 			assertEqual(t, "route exists after all owners ended", ok, false)
@@ -124,25 +125,25 @@ func TestMEDChangesOnlyWithVisibleRouteChange(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		name   string
-		before []*Mitigation
-		then   *Mitigation
-		want   Index // expected Changed: 10 if unchanged, 11 if updated
+		before []*record.Mitigation
+		then   *record.Mitigation
+		want   record.Index // expected Changed: 10 if unchanged, 11 if updated
 	}{
-		{"renewal", []*Mitigation{testMitigation(1)}, testMitigation(1, expiring(time.Hour)), 10},
-		{"another action", []*Mitigation{testMitigation(1)}, testMitigation(1, limit(1000)), 11},
-		{"another rate", []*Mitigation{testMitigation(1, limit(1000))}, testMitigation(1, limit(999)), 11},
-		{"groups narrowed", []*Mitigation{testMitigation(1)}, testMitigation(1, inGroups("edge")), 11},
-		{"groups widened", []*Mitigation{testMitigation(1, inGroups("edge"))}, testMitigation(1, inGroups("edge", "transit")), 11},
-		{"groups in another order", []*Mitigation{testMitigation(1, inGroups("edge", "transit"))}, testMitigation(1, inGroups("transit", "edge", "edge")), 10},
-		{"a second owner with the same action", []*Mitigation{testMitigation(1)}, testMitigation(2), 10},
-		{"a first owner with the same action", []*Mitigation{testMitigation(2)}, testMitigation(1), 10},
-		{"a weaker owner", []*Mitigation{testMitigation(1)}, testMitigation(2, limit(1000)), 10},
-		{"a stronger owner", []*Mitigation{testMitigation(1, limit(1000))}, testMitigation(2), 11},
-		{"the weaker owner ends", []*Mitigation{testMitigation(1), testMitigation(2, limit(1000))}, testMitigation(2, limit(1000), over), 10},
-		{"the stronger owner ends", []*Mitigation{testMitigation(1), testMitigation(2, limit(1000))}, testMitigation(1, over), 11},
-		{"an owner in another group", []*Mitigation{testMitigation(1, inGroups("edge"))}, testMitigation(2, inGroups("transit")), 11},
-		{"an owner in the same group", []*Mitigation{testMitigation(1, inGroups("edge"))}, testMitigation(2, inGroups("edge")), 10},
-		{"another cause", []*Mitigation{testMitigation(1)}, testMitigation(1, func(m *Mitigation) { m.Causes = []Cause{{Source: "x"}} }), 10},
+		{"renewal", []*record.Mitigation{testMitigation(1)}, testMitigation(1, expiring(time.Hour)), 10},
+		{"another action", []*record.Mitigation{testMitigation(1)}, testMitigation(1, limit(1000)), 11},
+		{"another rate", []*record.Mitigation{testMitigation(1, limit(1000))}, testMitigation(1, limit(999)), 11},
+		{"groups narrowed", []*record.Mitigation{testMitigation(1)}, testMitigation(1, inGroups("edge")), 11},
+		{"groups widened", []*record.Mitigation{testMitigation(1, inGroups("edge"))}, testMitigation(1, inGroups("edge", "transit")), 11},
+		{"groups in another order", []*record.Mitigation{testMitigation(1, inGroups("edge", "transit"))}, testMitigation(1, inGroups("transit", "edge", "edge")), 10},
+		{"a second owner with the same action", []*record.Mitigation{testMitigation(1)}, testMitigation(2), 10},
+		{"a first owner with the same action", []*record.Mitigation{testMitigation(2)}, testMitigation(1), 10},
+		{"a weaker owner", []*record.Mitigation{testMitigation(1)}, testMitigation(2, limit(1000)), 10},
+		{"a stronger owner", []*record.Mitigation{testMitigation(1, limit(1000))}, testMitigation(2), 11},
+		{"the weaker owner ends", []*record.Mitigation{testMitigation(1), testMitigation(2, limit(1000))}, testMitigation(2, limit(1000), over), 10},
+		{"the stronger owner ends", []*record.Mitigation{testMitigation(1), testMitigation(2, limit(1000))}, testMitigation(1, over), 11},
+		{"an owner in another group", []*record.Mitigation{testMitigation(1, inGroups("edge"))}, testMitigation(2, inGroups("transit")), 11},
+		{"an owner in the same group", []*record.Mitigation{testMitigation(1, inGroups("edge"))}, testMitigation(2, inGroups("edge")), 10},
+		{"another cause", []*record.Mitigation{testMitigation(1)}, testMitigation(1, func(m *record.Mitigation) { m.Causes = []record.Cause{{Source: "x"}} }), 10},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
@@ -166,7 +167,7 @@ func TestMEDChangesOnlyWithVisibleRouteChange(t *testing.T) {
 		s = apply(t, s, 11, &PutMitigation{testMitigation(1, over)})
 		assertEqual(t, "number of routes after the mitigation ended", len(wantedOf(s, WantedInput{}).Routes), 0)
 		s = apply(t, s, 12, &PutMitigation{testMitigation(2)})
-		assertEqual(t, "log index of the route's last change", theRoute(t, s).Changed, Index(12))
+		assertEqual(t, "log index of the route's last change", theRoute(t, s).Changed, record.Index(12))
 	})
 }
 
@@ -175,7 +176,7 @@ func TestMEDChangesOnlyWithVisibleRouteChange(t *testing.T) {
 func TestMEDForIndexSaturatesAtZero(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
-		changed Index
+		changed record.Index
 		want    uint32
 	}{{1, math.MaxUint32 - 1}, {math.MaxUint32 - 1, 1}, {math.MaxUint32, 0}, {math.MaxUint32 + 5, 0}} {
 		assertEqual(t, "MED", medForIndex(row.changed), row.want)
@@ -197,64 +198,64 @@ func TestEachGroupGetsFirstUnexpiredMitigation(t *testing.T) {
 	// Wanted.Next, the earliest deadline still ahead. A limit of 10 bytes/s prints as 80bps.
 	for _, row := range []struct {
 		name      string
-		ms        []*Mitigation
-		deadlines map[MitigationID]wanted.Instant
+		ms        []*record.Mitigation
+		deadlines map[record.MitigationID]wanted.Instant
 		now       wanted.Instant
 		want      []heard
 		next      wanted.Instant
 	}{
 		{
 			"the more severe action, until its own deadline",
-			[]*Mitigation{testMitigation(1), testMitigation(2, limit(10))},
-			map[MitigationID]wanted.Instant{1: 100, 2: 300},
+			[]*record.Mitigation{testMitigation(1), testMitigation(2, limit(10))},
+			map[record.MitigationID]wanted.Instant{1: 100, 2: 300},
 			50,
 			[]heard{{"discard", 100, "edge transit"}},
 			100,
 		},
 		{
 			"the milder action after that deadline",
-			[]*Mitigation{testMitigation(1), testMitigation(2, limit(10))},
-			map[MitigationID]wanted.Instant{1: 100, 2: 300},
+			[]*record.Mitigation{testMitigation(1), testMitigation(2, limit(10))},
+			map[record.MitigationID]wanted.Instant{1: 100, 2: 300},
 			100,
 			[]heard{{"rate 80bps", 300, "edge transit"}},
 			300,
 		},
 		{
 			"a second owner with the same action extends the deadline",
-			[]*Mitigation{testMitigation(1), testMitigation(2)},
-			map[MitigationID]wanted.Instant{1: 100, 2: 300},
+			[]*record.Mitigation{testMitigation(1), testMitigation(2)},
+			map[record.MitigationID]wanted.Instant{1: 100, 2: 300},
 			50,
 			[]heard{{"discard", 300, "edge transit"}},
 			100,
 		},
 		{
 			"a second owner for fewer groups does not extend it",
-			[]*Mitigation{testMitigation(1), testMitigation(2, inGroups("edge"))},
-			map[MitigationID]wanted.Instant{1: 100, 2: 300},
+			[]*record.Mitigation{testMitigation(1), testMitigation(2, inGroups("edge"))},
+			map[record.MitigationID]wanted.Instant{1: 100, 2: 300},
 			50,
 			[]heard{{"discard", 100, "edge transit"}},
 			100,
 		},
 		{
 			"each group its own action",
-			[]*Mitigation{testMitigation(1, inGroups("edge")), testMitigation(2, limit(10), inGroups("transit"))},
-			map[MitigationID]wanted.Instant{1: 100, 2: 300},
+			[]*record.Mitigation{testMitigation(1, inGroups("edge")), testMitigation(2, limit(10), inGroups("transit"))},
+			map[record.MitigationID]wanted.Instant{1: 100, 2: 300},
 			50,
 			[]heard{{"discard", 100, "edge"}, {"rate 80bps", 300, "transit"}},
 			100,
 		},
 		{
 			"the other groups get the milder action",
-			[]*Mitigation{testMitigation(1, inGroups("edge")), testMitigation(2, limit(10))},
-			map[MitigationID]wanted.Instant{1: 100, 2: 300},
+			[]*record.Mitigation{testMitigation(1, inGroups("edge")), testMitigation(2, limit(10))},
+			map[record.MitigationID]wanted.Instant{1: 100, 2: 300},
 			50,
 			[]heard{{"discard", 100, "edge"}, {"rate 80bps", 300, "transit"}},
 			100,
 		},
 		{
 			"all deadlines have passed",
-			[]*Mitigation{testMitigation(1), testMitigation(2, limit(10))},
-			map[MitigationID]wanted.Instant{1: 100, 2: 300},
+			[]*record.Mitigation{testMitigation(1), testMitigation(2, limit(10))},
+			map[record.MitigationID]wanted.Instant{1: 100, 2: 300},
 			300, nil, 0,
 		},
 	} {
@@ -265,7 +266,7 @@ func TestEachGroupGetsFirstUnexpiredMitigation(t *testing.T) {
 				cs = append(cs, &PutMitigation{m})
 			}
 			w := apply(t, NewState(), 1, cs...).Wanted(WantedInput{
-				Deadline: func(m *Mitigation) wanted.Instant { return row.deadlines[m.ID] }, Now: row.now,
+				Deadline: func(m *record.Mitigation) wanted.Instant { return row.deadlines[m.ID] }, Now: row.now,
 			})
 			var got []heard
 			for _, r := range w.Set.Routes {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/table"
 )
 
@@ -19,7 +20,7 @@ type QuarantinedRule struct {
 	Key    flowspec.Key
 	// The field Said is the reason that the router gave for closing the session.
 	Said  string
-	By    Principal // the node that detected the problem
+	By    record.Principal // the node that detected the problem
 	Since time.Time
 	// Until is the time at which the route is tried again, since the router may have been upgraded.
 	Until time.Time
@@ -50,7 +51,7 @@ func quarantinedRuleKey(router string, k flowspec.Key) []byte {
 func (s *State) QuarantinedRules() iter.Seq[QuarantinedRule] {
 	return func(yield func(QuarantinedRule) bool) {
 		for u := range s.quarantinedRules.Values() {
-			if BlamesRule(u.Said) && !yield(*u) {
+			if record.BlamesRule(u.Said) && !yield(*u) {
 				return
 			}
 		}
@@ -68,7 +69,7 @@ func (s *State) QuarantinedRuleCount() int { return s.quarantinedRules.N }
 // IsQuarantined reports whether the route with key k is quarantined at the named router.
 func (s *State) IsQuarantined(router string, k flowspec.Key) bool {
 	u, ok := s.quarantinedRules.Get(quarantinedRuleKey(router, k))
-	return ok && BlamesRule(u.Said)
+	return ok && record.BlamesRule(u.Said)
 }
 
 func (s *State) putQuarantinedRule(u *QuarantinedRule) error {

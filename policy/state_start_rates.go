@@ -5,6 +5,7 @@ import (
 	"iter"
 	"time"
 
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/table"
 )
 
@@ -36,11 +37,11 @@ func (p *startRates) update(m *keyedMitigation, d int, now time.Time) {
 	if m == nil {
 		return
 	}
-	startedByOperator := m.Origin != FromPolicy && !IsCustomerSource(m.Source)
+	startedByOperator := m.Origin != record.FromPolicy && !record.IsCustomerSource(m.Source)
 	if startedByOperator || m.NeverAnnounced() {
 		return
 	}
-	for at, start := range m.startsAndEscalations() {
+	for at, start := range startsAndEscalations(m.Mitigation) {
 		p.minute.update(at, m.ID, start, d, now)
 		if !start.isEscalation {
 			p.hour.update(at, m.ID, start, d, now)
@@ -93,13 +94,13 @@ type policyStart struct {
 
 // startsAndEscalations yields the start of m and each escalation step in its history, with their
 // times.
-func (m *Mitigation) startsAndEscalations() iter.Seq2[time.Time, *policyStart] {
+func startsAndEscalations(m *record.Mitigation) iter.Seq2[time.Time, *policyStart] {
 	return func(yield func(time.Time, *policyStart) bool) {
 		if !yield(m.Created, &policyStart{source: m.Source, policy: m.Policy, rules: len(m.Rules)}) {
 			return
 		}
 		for _, ev := range m.History {
-			if ev.What == EventEscalated && !yield(ev.At, &policyStart{isEscalation: true, source: m.Source, policy: m.Policy, rules: len(m.Rules)}) {
+			if ev.What == record.EventEscalated && !yield(ev.At, &policyStart{isEscalation: true, source: m.Source, policy: m.Policy, rules: len(m.Rules)}) {
 				return
 			}
 		}
@@ -127,7 +128,7 @@ func PaceOfPolicy(name string) PaceScope { return PaceScope("p" + name) }
 // weight returns the amount that the start or escalation x adds to the counter s: its number of
 // rules for PaceRules, 1 for any other counter that covers it, and otherwise 0.
 func (x *policyStart) weight(s PaceScope) int {
-	if s[0] != 's' && IsCustomerSource(x.source) {
+	if s[0] != 's' && record.IsCustomerSource(x.source) {
 		return 0 // Mitigations that customers start do not use the budget of policies.
 	}
 	switch s[0] {
@@ -166,7 +167,7 @@ func (w *startCounts) commit() {
 
 // update adds a start or escalation to the window if d is positive, and removes it if d is
 // negative. It ignores items that are already too old for the window.
-func (w *startCounts) update(at time.Time, id MitigationID, start *policyStart, d int, now time.Time) {
+func (w *startCounts) update(at time.Time, id record.MitigationID, start *policyStart, d int, now time.Time) {
 	if !at.After(now.Add(-w.span)) {
 		return
 	}

@@ -4,6 +4,8 @@ import (
 	"math/rand/v2"
 	"testing"
 	"time"
+
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // countStartsByScan counts the recent automatic starts, and optionally steps, by scanning all
@@ -11,13 +13,13 @@ import (
 func countStartsByScan(s *State, span time.Duration, steps bool, sc PaceScope, now time.Time) int {
 	n := 0
 	for m := range s.Mitigations() {
-		if m.Origin != FromPolicy || m.NeverAnnounced() {
+		if m.Origin != record.FromPolicy || m.NeverAnnounced() {
 			continue
 		}
 		times := []time.Time{m.Created}
 		if steps {
 			for _, ev := range m.History {
-				if ev.What == EventEscalated {
+				if ev.What == record.EventEscalated {
 					times = append(times, ev.At)
 				}
 			}
@@ -65,7 +67,7 @@ func TestPropertyStartRatesMatchLinearScan(t *testing.T) {
 			if r.IntN(60) == 0 {
 				now = now.Add(50 * time.Minute)
 			}
-			next, err := s.Apply(Entry{Index: Index(i + 1), At: now}, []Change{randomMitigationChange(r, s, now, sources, policies)})
+			next, err := s.Apply(Entry{Index: record.Index(i + 1), At: now}, []Change{randomMitigationChange(r, s, now, sources, policies)})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -99,11 +101,11 @@ func TestPropertyStartRatesMatchLinearScan(t *testing.T) {
 // randomMitigationChange returns a change that starts a mitigation, or ends or updates an existing
 // one.
 func randomMitigationChange(r *rand.Rand, s *State, now time.Time, sources, policies []string) Change {
-	id := MitigationID(1 + r.IntN(int(s.NextID())))
+	id := record.MitigationID(1 + r.IntN(int(s.NextID())))
 	m, ok := s.Mitigation(id)
-	if !ok || m.Phase == Over || r.IntN(2) == 0 {
+	if !ok || m.Phase == record.Over || r.IntN(2) == 0 {
 		m = randomMitigation(r)
-		m.ID, m.Created, m.Phase, m.Expires = s.NextID(), now, Active, now.Add(time.Hour)
+		m.ID, m.Created, m.Phase, m.Expires = s.NextID(), now, record.Active, now.Add(time.Hour)
 		m.End = ""
 		m.Source = sources[r.IntN(len(sources))]
 		m.Policy = policies[r.IntN(len(policies))]
@@ -112,7 +114,7 @@ func randomMitigationChange(r *rand.Rand, s *State, now time.Time, sources, poli
 	cp := *m
 	switch r.IntN(4) {
 	case 0:
-		return &EndMitigation{ID: m.ID, Cause: EndWithdrawn}
+		return &EndMitigation{ID: m.ID, Cause: record.EndWithdrawn}
 	case 1:
 		cp.Rules = cp.Rules[:r.IntN(len(cp.Rules)+1)]
 	case 2:
@@ -123,7 +125,7 @@ func randomMitigationChange(r *rand.Rand, s *State, now time.Time, sources, poli
 		}
 		cp.Step++
 		cp.StepSince = now
-		cp.AddEvent(Event{At: now, What: EventEscalated})
+		cp.AddEvent(record.Event{At: now, What: record.EventEscalated})
 	}
 	return &PutMitigation{&cp}
 }
@@ -133,9 +135,9 @@ func randomMitigationChange(r *rand.Rand, s *State, now time.Time, sources, poli
 func TestExceedsLimitIgnoresStartsOutsideWindow(t *testing.T) {
 	s := NewState()
 	for i := range 3 {
-		m := &Mitigation{ID: MitigationID(i + 1), Origin: FromPolicy, Phase: Active, Source: "a", Policy: "p", Created: start().Add(time.Duration(i) * 10 * time.Second)}
+		m := &record.Mitigation{ID: record.MitigationID(i + 1), Origin: record.FromPolicy, Phase: record.Active, Source: "a", Policy: "p", Created: start().Add(time.Duration(i) * 10 * time.Second)}
 		var err error
-		if s, err = s.Apply(Entry{Index: Index(i + 1), At: m.Created}, []Change{&PutMitigation{m}}); err != nil {
+		if s, err = s.Apply(Entry{Index: record.Index(i + 1), At: m.Created}, []Change{&PutMitigation{m}}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -12,10 +12,11 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // apply applies the changes as the log entry with index i, whose time is i seconds after start.
-func apply(t testing.TB, s *State, i Index, cs ...Change) *State {
+func apply(t testing.TB, s *State, i record.Index, cs ...Change) *State {
 	t.Helper()
 	n, err := s.Apply(Entry{Index: i, At: start().Add(time.Duration(i) * time.Second)}, cs)
 	if err != nil {
@@ -58,7 +59,7 @@ func TestPropertyStateMatchesReferenceModel(t *testing.T) {
 				w.apply(e, cs)
 				s = next
 				checkAgainstTwin(t, s, w, r)
-				e.Index += Index(r.IntN(3)) // 0 means another item of the same batch
+				e.Index += record.Index(r.IntN(3)) // 0 means another item of the same batch
 				e.At = e.At.Add(time.Duration(r.IntN(9)-1) * time.Hour)
 			}
 			assertEqual(t, "digest after replaying the log", replayed.Digest(), s.Digest())
@@ -103,11 +104,11 @@ type unknownChange struct{ PutLease }
 func TestApplyRejectsInvalidChanges(t *testing.T) {
 	t.Parallel()
 	base := apply(t, NewState(), 5, &PutDocument{&inventory.Customer{ID: "a"}})
-	base = apply(t, base, 5, &PutMitigation{&Mitigation{ID: 8, Phase: Over, End: EndExpired}}, &PutMitigation{&Mitigation{ID: 9, Phase: Active}})
-	ok := func() *Mitigation { return &Mitigation{ID: 1, Phase: Active} }
+	base = apply(t, base, 5, &PutMitigation{&record.Mitigation{ID: 8, Phase: record.Over, End: record.EndExpired}}, &PutMitigation{&record.Mitigation{ID: 9, Phase: record.Active}})
+	ok := func() *record.Mitigation { return &record.Mitigation{ID: 1, Phase: record.Active} }
 	for _, row := range []struct {
 		name  string
-		index Index
+		index record.Index
 		c     Change
 		want  error
 	}{
@@ -125,15 +126,15 @@ func TestApplyRejectsInvalidChanges(t *testing.T) {
 		{"nameless router", 6, &PutDocument{&inventory.Router{}}, ErrBadChange},
 		{"delete of an unknown kind", 6, &DeleteDocument{inventory.DocumentRef{Kind: "Castle", Name: "x"}}, ErrBadChange},
 		{"no mitigation", 6, &PutMitigation{}, ErrBadChange},
-		{"mitigation 0", 6, &PutMitigation{&Mitigation{Phase: Active}}, ErrBadChange},
-		{"last mitigation", 6, &PutMitigation{&Mitigation{ID: ^MitigationID(0), Phase: Active}}, ErrBadChange},
-		{"mitigation without a phase", 6, &PutMitigation{&Mitigation{ID: 1}}, ErrBadChange},
+		{"mitigation 0", 6, &PutMitigation{&record.Mitigation{Phase: record.Active}}, ErrBadChange},
+		{"last mitigation", 6, &PutMitigation{&record.Mitigation{ID: ^record.MitigationID(0), Phase: record.Active}}, ErrBadChange},
+		{"mitigation without a phase", 6, &PutMitigation{&record.Mitigation{ID: 1}}, ErrBadChange},
 		{"nil end", 6, (*EndMitigation)(nil), ErrBadChange},
-		{"end of an unknown mitigation", 6, &EndMitigation{ID: 7, Cause: EndExpired}, ErrBadChange},
-		{"end of an ended mitigation", 6, &EndMitigation{ID: 8, Cause: EndExpired}, ErrBadChange},
+		{"end of an unknown mitigation", 6, &EndMitigation{ID: 7, Cause: record.EndExpired}, ErrBadChange},
+		{"end of an ended mitigation", 6, &EndMitigation{ID: 8, Cause: record.EndExpired}, ErrBadChange},
 		{"end without a cause", 6, &EndMitigation{ID: 9}, ErrBadChange},
 		{"result without an id", 6, &PutResult{}, ErrBadChange},
-		{"malformed rule", 6, &PutMitigation{func() *Mitigation {
+		{"malformed rule", 6, &PutMitigation{func() *record.Mitigation {
 			m := ok()
 			m.Rules = []flowspec.Rule{{Match: flowspec.Match{Family: flowspec.IPv6, Components: []flowspec.Component{
 				{Type: flowspec.DestinationPrefix, Prefix: netip.MustParsePrefix("203.0.113.0/24")},
@@ -192,14 +193,14 @@ func TestStateTimeNeverGoesBack(t *testing.T) {
 func TestPruneKeepsMitigationsWithQueuedNotices(t *testing.T) {
 	t.Parallel()
 	const more = 10
-	notices := []Notice{{Kind: NoticeOver}}
+	notices := []record.Notice{{Kind: record.NoticeOver}}
 	for _, row := range []struct{ waiting, plain, wantWaiting, wantPlain int }{
 		{more, MaxOver + more, more, MaxOver},
 		{2*MaxOver + more, 0, 2 * MaxOver, 0},
 	} {
 		var cs []Change
 		for i := range row.waiting + row.plain {
-			m := &Mitigation{ID: MitigationID(i + 1), Phase: Over}
+			m := &record.Mitigation{ID: record.MitigationID(i + 1), Phase: record.Over}
 			if i < row.waiting {
 				m.Notices = notices
 			}
@@ -222,13 +223,13 @@ func TestPruneKeepsMitigationsWithQueuedNotices(t *testing.T) {
 // modify the caller's value, and later changes to that value must not affect the State.
 func TestApplyCopiesMitigation(t *testing.T) {
 	t.Parallel()
-	m := &Mitigation{ID: 3, Phase: Active, Changed: 99}
+	m := &record.Mitigation{ID: 3, Phase: record.Active, Changed: 99}
 	s := apply(t, NewState(), 7, &PutMitigation{m})
-	assertEqual(t, "field Changed of the caller's mitigation", m.Changed, Index(99))
+	assertEqual(t, "field Changed of the caller's mitigation", m.Changed, record.Index(99))
 	m.Reason.Text = "changed afterwards"
 	got, _ := s.Mitigation(3)
-	assertEqual(t, "stored mitigation", got, &Mitigation{ID: 3, Phase: Active, Changed: 7})
-	assertEqual(t, "NextID", s.NextID(), MitigationID(4))
+	assertEqual(t, "stored mitigation", got, &record.Mitigation{ID: 3, Phase: record.Active, Changed: 7})
+	assertEqual(t, "NextID", s.NextID(), record.MitigationID(4))
 }
 
 // TestPruneDropsOldestEndedMitigations checks that beyond MaxOver ended mitigations, those that
@@ -239,21 +240,21 @@ func TestPruneDropsOldestEndedMitigations(t *testing.T) {
 	s := NewState()
 	var cs []Change
 	for i := range MaxOver + more {
-		cs = append(cs, &PutMitigation{&Mitigation{ID: MitigationID(i + 1), Phase: Over}})
+		cs = append(cs, &PutMitigation{&record.Mitigation{ID: record.MitigationID(i + 1), Phase: record.Over}})
 	}
-	cs = append(cs, &PutMitigation{&Mitigation{ID: 20_000, Phase: Active}})
+	cs = append(cs, &PutMitigation{&record.Mitigation{ID: 20_000, Phase: record.Active}})
 	s = apply(t, s, 1, cs[more:]...) // IDs from 26 on, and the active one
 	s = apply(t, s, 2, cs[:more]...) // 1–25 end last
 	assertEqual(t, "number of stored mitigations", s.mitigations.N, MaxOver+1)
 	// There are 25 too many, so IDs 26 to 50, the first of the earlier entry, are evicted.
 	for _, row := range []struct {
-		id   MitigationID
+		id   record.MitigationID
 		want bool
 	}{{1, true}, {more, true}, {more + 1, false}, {2 * more, false}, {2*more + 1, true}, {20_000, true}} {
 		_, ok := s.Mitigation(row.id)
 		assertEqual(t, fmt.Sprint("mitigation ", row.id, " is remembered"), ok, row.want)
 	}
-	assertEqual(t, "NextID", s.NextID(), MitigationID(20_001))
+	assertEqual(t, "NextID", s.NextID(), record.MitigationID(20_001))
 	restored, err := Restore(withoutError(s.Records()))
 	if err != nil {
 		t.Fatal(err)
@@ -270,14 +271,14 @@ func TestPruneKeepsWithdrawnMitigationDuringAttack(t *testing.T) {
 		// M1 and M2 are both withdrawn. The attack of M1 continues, and that of M2 has ended.
 		cs := []Change{&PutLevel{level}}
 		for i, id := range []string{"runs", "ended"} {
-			n := MitigationID(i + 1)
-			cs = append(cs, &PutMitigation{&Mitigation{ID: n, Phase: Over, End: EndWithdrawn, Causes: []Cause{{Source: "d", AttackID: id}}}},
-				&PutAttack{Attack{Source: "d", AttackID: id, Mitigation: n, Ended: id == "ended"}})
+			n := record.MitigationID(i + 1)
+			cs = append(cs, &PutMitigation{&record.Mitigation{ID: n, Phase: record.Over, End: record.EndWithdrawn, Causes: []record.Cause{{Source: "d", AttackID: id}}}},
+				&PutAttack{record.Attack{Source: "d", AttackID: id, Mitigation: n, Ended: id == "ended"}})
 		}
 		s := apply(t, NewState(), 1, cs...)
 		cs = nil
 		for i := range MaxOver + 2*maxPruneSkips { // many end at once
-			cs = append(cs, &PutMitigation{&Mitigation{ID: MitigationID(i + 3), Phase: Over}})
+			cs = append(cs, &PutMitigation{&record.Mitigation{ID: record.MitigationID(i + 3), Phase: record.Over}})
 		}
 		s = apply(t, s, 2, cs...)
 		_, runs := s.Mitigation(1)
@@ -295,12 +296,12 @@ func TestPruneLimitsAttacksByCountAndAge(t *testing.T) {
 	s := NewState()
 	var cs []Change
 	for i := range MaxAttacks {
-		cs = append(cs, &PutAttack{Attack{Source: "d", AttackID: name(i), Ended: i%2 == 0}})
+		cs = append(cs, &PutAttack{record.Attack{Source: "d", AttackID: name(i), Ended: i%2 == 0}})
 	}
 	s = apply(t, s, 1, cs...)
 	assertEqual(t, "number of attacks at the limit", s.attacks.N, MaxAttacks)
-	s = apply(t, s, 2, &PutAttack{Attack{Source: "d", AttackID: name(0)}}) // renewed, no longer the oldest
-	s = apply(t, s, 3, &PutAttack{Attack{Source: "d", AttackID: "new"}})
+	s = apply(t, s, 2, &PutAttack{record.Attack{Source: "d", AttackID: name(0)}}) // renewed, no longer the oldest
+	s = apply(t, s, 3, &PutAttack{record.Attack{Source: "d", AttackID: "new"}})
 	assertEqual(t, "number of attacks after adding one more", s.attacks.N, MaxAttacks)
 	for id, want := range map[string]bool{name(0): true, name(1): false, name(2): true, "new": true} {
 		_, ok := s.Attack("d", id)
@@ -338,17 +339,17 @@ func TestPruneKeepsAttacksOfActiveMitigations(t *testing.T) {
 		{LevelRelease, maxPruneSkips, "ended"},
 	} {
 		cs := []Change{
-			&PutLevel{c.level}, &PutMitigation{&Mitigation{ID: 1, Phase: Active, Customer: "a"}}, &PutMitigation{&Mitigation{ID: 2, Phase: Over, Customer: "a"}},
-			&PutAttack{Attack{Source: "d", AttackID: "over", Mitigation: 2}},
+			&PutLevel{c.level}, &PutMitigation{&record.Mitigation{ID: 1, Phase: record.Active, Customer: "a"}}, &PutMitigation{&record.Mitigation{ID: 2, Phase: record.Over, Customer: "a"}},
+			&PutAttack{record.Attack{Source: "d", AttackID: "over", Mitigation: 2}},
 		}
 		for i := range c.running {
-			cs = append(cs, &PutAttack{Attack{Source: "d", AttackID: fmt.Sprintf("%04d", i), Mitigation: 1}})
+			cs = append(cs, &PutAttack{record.Attack{Source: "d", AttackID: fmt.Sprintf("%04d", i), Mitigation: 1}})
 		}
 		s := apply(t, NewState(), 1, cs...)
-		s = apply(t, s, 2, &PutAttack{Attack{Source: "d", AttackID: "ended", Ended: true}})
+		s = apply(t, s, 2, &PutAttack{record.Attack{Source: "d", AttackID: "ended", Ended: true}})
 		cs = nil
 		for i := range MaxAttacks - s.attacks.N + 1 {
-			cs = append(cs, &PutAttack{Attack{Source: "d", AttackID: fmt.Sprint("new", i), Ended: true}})
+			cs = append(cs, &PutAttack{record.Attack{Source: "d", AttackID: fmt.Sprint("new", i), Ended: true}})
 		}
 		s = apply(t, s, 3, cs...)
 		for _, id := range []string{"0000", "over", "ended"} {
@@ -364,29 +365,29 @@ func TestPruneKeepsAttacksOfActiveMitigations(t *testing.T) {
 // mitigation changes, and pruning must evict the same attack with and without it.
 func TestPruneCacheIsInvalidatedByChanges(t *testing.T) {
 	t.Parallel()
-	put := func(id string, m MitigationID) Change {
-		return &PutAttack{Attack{Source: "d", AttackID: id, Mitigation: m, Ended: m == 0}}
+	put := func(id string, m record.MitigationID) Change {
+		return &PutAttack{record.Attack{Source: "d", AttackID: id, Mitigation: m, Ended: m == 0}}
 	}
-	many := func(name string, n int, m MitigationID) (cs []Change) {
+	many := func(name string, n int, m record.MitigationID) (cs []Change) {
 		for i := range n {
 			cs = append(cs, put(fmt.Sprint(name, i), m))
 		}
 		return cs
 	}
-	mitigation := func(id MitigationID, phase Phase) Change {
-		return &PutMitigation{&Mitigation{ID: id, Phase: phase, Customer: "a"}}
+	mitigation := func(id record.MitigationID, phase record.Phase) Change {
+		return &PutMitigation{&record.Mitigation{ID: id, Phase: phase, Customer: "a"}}
 	}
 	// The oldest maxPruneSkips attacks are all needed: "first" (of the active M2), "withdrawn" (of
 	// the withdrawn M3) and the running ones (of M1). The attack "behind" follows them and is not
 	// needed. Overfilling the table evicts "ended 1" and fills the cache.
-	full := apply(t, NewState(), 1, &PutLevel{LevelRelease}, mitigation(1, Active), mitigation(2, Active), mitigation(4, Over), mitigation(5, Active),
-		&PutMitigation{&Mitigation{ID: 3, Phase: Over, End: EndWithdrawn}}, put("first", 2), put("withdrawn", 3))
+	full := apply(t, NewState(), 1, &PutLevel{LevelRelease}, mitigation(1, record.Active), mitigation(2, record.Active), mitigation(4, record.Over), mitigation(5, record.Active),
+		&PutMitigation{&record.Mitigation{ID: 3, Phase: record.Over, End: record.EndWithdrawn}}, put("first", 2), put("withdrawn", 3))
 	full = apply(t, full, 2, many("running", maxPruneSkips-2, 1)...)
 	full = apply(t, full, 3, put("behind", 4), put("ended 1", 0), put("ended 2", 0))
 	full = apply(t, full, 4, many("later", MaxAttacks-full.attacks.N+1, 0)...)
 	var over []Change
 	for i := range MaxOver - 1 {
-		over = append(over, mitigation(MitigationID(10+i), Over))
+		over = append(over, mitigation(record.MitigationID(10+i), record.Over))
 	}
 	// A row has the changes, whether the cache stays valid, and the attack that is evicted next.
 	for _, c := range []struct {
@@ -395,8 +396,8 @@ func TestPruneCacheIsInvalidatedByChanges(t *testing.T) {
 		cached    bool
 		forgotten string
 	}{
-		{"another mitigation ends", []Change{mitigation(5, Over)}, true, "ended 2"},
-		{"the mitigation of one ends", []Change{mitigation(2, Over)}, false, "first"},
+		{"another mitigation ends", []Change{mitigation(5, record.Over)}, true, "ended 2"},
+		{"the mitigation of one ends", []Change{mitigation(2, record.Over)}, false, "first"},
 		{"the mitigation of one is forgotten", over, false, "withdrawn"},
 		{"the oldest is reported again", []Change{put("first", 2)}, false, "behind"},
 		{"one of the newest is reported again", []Change{put("running0", 1)}, false, "behind"},
@@ -443,11 +444,11 @@ func TestPruneLimitsResultsByCountAndAge(t *testing.T) {
 func TestCompositeKeysDoNotCollide(t *testing.T) {
 	t.Parallel()
 	s := apply(t, NewState(), 1,
-		&PutAttack{Attack{Source: "ab", AttackID: "c", Seq: 1}}, &PutAttack{Attack{Source: "a", AttackID: "bc", Seq: 2}},
-		&PutAttack{Attack{Source: "a\x00", AttackID: "b", Seq: 3}}, &PutAttack{Attack{Source: "a", AttackID: "\x00b", Seq: 4}},
-		&PutMitigation{&Mitigation{ID: 1, Phase: Active, Customer: "a"}},
-		&PutMitigation{&Mitigation{ID: 2, Phase: Active, Customer: "aa"}},
-		&PutMitigation{&Mitigation{ID: 3, Phase: Active, Customer: "a\x00\x00\x00\x00\x00\x00\x00"}},
+		&PutAttack{record.Attack{Source: "ab", AttackID: "c", Seq: 1}}, &PutAttack{record.Attack{Source: "a", AttackID: "bc", Seq: 2}},
+		&PutAttack{record.Attack{Source: "a\x00", AttackID: "b", Seq: 3}}, &PutAttack{record.Attack{Source: "a", AttackID: "\x00b", Seq: 4}},
+		&PutMitigation{&record.Mitigation{ID: 1, Phase: record.Active, Customer: "a"}},
+		&PutMitigation{&record.Mitigation{ID: 2, Phase: record.Active, Customer: "aa"}},
+		&PutMitigation{&record.Mitigation{ID: 3, Phase: record.Active, Customer: "a\x00\x00\x00\x00\x00\x00\x00"}},
 	)
 	for _, row := range []struct {
 		source, id string
@@ -456,9 +457,9 @@ func TestCompositeKeysDoNotCollide(t *testing.T) {
 		a, _ := s.Attack(row.source, row.id)
 		assertEqual(t, fmt.Sprintf("seq of %q %q", row.source, row.id), a.Seq, row.seq)
 	}
-	var ids []MitigationID
+	var ids []record.MitigationID
 	for m := range s.ActiveOf("a") {
 		ids = append(ids, m.ID)
 	}
-	assertEqual(t, "mitigations of a", ids, []MitigationID{1})
+	assertEqual(t, "mitigations of a", ids, []record.MitigationID{1})
 }

@@ -1,45 +1,31 @@
 package policy
 
 import (
+	"cmp"
 	"iter"
 	"maps"
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/tidegate/tidegate/bgp/community"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// ProviderOf returns the name of the upstream that offers a service, such as "transit-a" for
-// "transit-a/ntp".
-func ProviderOf(service string) string {
-	provider, _, _ := strings.Cut(service, "/")
-	return provider
-}
-
-// OfProvider returns the elements of services that belong to the named upstream.
-func OfProvider(services []string, upstream string) []string {
-	return slices.DeleteFunc(slices.Clone(services), func(name string) bool { return ProviderOf(name) != upstream })
-}
-
-// AsksUpstream reports whether m asks the named upstream to discard traffic, either entirely or for
-// a class of packets.
-func (m *Mitigation) AsksUpstream(upstream string) bool {
-	return slices.ContainsFunc(m.Action.Upstream(), func(name string) bool { return ProviderOf(name) == upstream })
-}
-
 // UpstreamClaims yields the claims of each route that asks the named upstream to discard traffic.
-func (s *State) UpstreamClaims(upstream string) iter.Seq[[]Claim] {
-	return func(yield func([]Claim) bool) {
+func (s *State) UpstreamClaims(upstream string) iter.Seq[[]record.Claim] {
+	return func(yield func([]record.Claim) bool) {
 		for _, all := range [...]netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)} {
 			for r := range s.routes.ValuesUnder([]byte(wanted.UpstreamKey(all))[:2]) {
 				// The scan uses only the first two bytes of the key, which exclude the prefix
 				// length, so it finds all upstream routes of the address family.
-				if slices.ContainsFunc(r.owners, func(o Claim) bool { return o.Mitigation.AsksUpstream(upstream) }) && !yield(r.owners) {
+				if slices.ContainsFunc(r.owners, func(o record.Claim) bool { return o.Mitigation.AsksUpstream(upstream) }) && !yield(r.owners) {
 					return
 				}
 			}
@@ -87,13 +73,15 @@ func EdgeRouters(d *inventory.Upstream) []string {
 // requestedBlackholeServices returns the sorted union of the upstream blackhole services that the claims
 // request. If one claim asks a provider to discard everything, the packet classes of that provider
 // are omitted as redundant.
-func requestedBlackholeServices(owners []Claim) []string {
+func requestedBlackholeServices(owners []record.Claim) []string {
 	var all []string
 	for _, o := range owners {
 		all = append(all, o.Mitigation.Action.Upstream()...)
 	}
 	all = space.SortedSet(all, strings.Compare)
-	return slices.DeleteFunc(slices.Clone(all), func(name string) bool { return name != ProviderOf(name) && slices.Contains(all, ProviderOf(name)) })
+	return slices.DeleteFunc(slices.Clone(all), func(name string) bool {
+		return name != record.ProviderOf(name) && slices.Contains(all, record.ProviderOf(name))
+	})
 }
 
 // appendUpstreamRoutes appends the blackhole routes that edge routers pass on to upstreams for the
@@ -102,7 +90,7 @@ func requestedBlackholeServices(owners []Claim) []string {
 // which one of these services is no longer requested.
 func (r *route) appendUpstreamRoutes(routes []*wanted.Route, upstreams []wanted.Service, in *WantedInput, next *wanted.Instant) []*wanted.Route {
 	deadlines := r.ownerDeadlines(in, next)
-	var live []Claim
+	var live []record.Claim
 	until := map[string]wanted.Instant{} // latest deadline of each service
 	for i, o := range r.owners {
 		if deadlines[i] <= in.Now && in.Deadline != nil {
@@ -148,7 +136,68 @@ func (s *State) Asked(k flowspec.Key, router string) []string {
 		return nil
 	}
 	return slices.DeleteFunc(requestedBlackholeServices(r.owners), func(service string) bool {
-		d, known := s.Upstream(ProviderOf(service))
+		d, known := s.Upstream(record.ProviderOf(service))
 		return router != "" && !(known && slices.Contains(EdgeRouters(d), router))
 	})
+}
+
+// Fills reports whether the load l reaches FullShare of its upstream's capacity.
+func (s *State) Fills(l record.LinkLoad) bool {
+	u, ok := s.Upstream(l.Upstream)
+	return ok && u.Capacity > 0 && l.Rate >= record.FullShare*u.Capacity
+}
+
+// Unrelieved returns a refusal if earlier blackholes have failed to relieve the full circuit that l
+// measures. Policies must then not blackhole more addresses at that upstream. Otherwise it returns
+// the zero Reason.
+func (s *State) Unrelieved(l record.LinkLoad) reason.Reason {
+	var ids []record.MitigationID
+	for claims := range s.UpstreamClaims(l.Upstream) {
+		i := slices.IndexFunc(claims, func(o record.Claim) bool {
+			return slices.Contains(o.Mitigation.Action.Upstream(), l.Upstream) && o.Mitigation.UpstreamRequestedAt().After(l.Relieved)
+		})
+		if i >= 0 {
+			ids = append(ids, claims[i].Mitigation.ID)
+		}
+	}
+	ids = space.SortedSet(ids, cmp.Compare)
+	if len(ids) < record.MaxIneffectiveBlackholes {
+		return reason.Reason{}
+	}
+	return reason.NoRelief.Textf("the blackholes of %s did not relieve the circuit to %s, so policies add no more: "+
+		"check the BGP session with the provider and call them, or blackhole manually", record.MitigationList(ids), l.Upstream)
+}
+
+// LastAsked returns the time of the latest active blackhole request to an upstream. It ignores a
+// request if an earlier request already discards the same traffic. It returns the zero time if
+// there is none.
+func (s *State) LastAsked(upstream string) time.Time {
+	var last time.Time
+	for claims := range s.UpstreamClaims(upstream) {
+		for _, o := range claims {
+			at := o.Mitigation.UpstreamRequestedAt()
+			if o.Mitigation.AsksUpstream(upstream) && at.After(last) && !slices.ContainsFunc(claims, func(p record.Claim) bool {
+				return p.Mitigation.UpstreamRequestedAt().Before(at) && p.Mitigation.AsksAllOf(o.Mitigation, upstream)
+			}) {
+				last = at
+			}
+		}
+	}
+	return last
+}
+
+// AwaitedCircuits returns the upstreams of which one must have a full circuit before the next
+// escalation step of m is due. A diversion relieves every circuit other than the return path from a
+// scrubbing centre. For all other steps, the result is that of NextAsks.
+func (s *State) AwaitedCircuits(m *record.Mitigation) []string {
+	if !m.DivertsNext() {
+		return m.NextAsks()
+	}
+	var out []string
+	for d := range s.Upstreams() {
+		if !d.Scrubs() {
+			out = append(out, d.Name)
+		}
+	}
+	return out
 }

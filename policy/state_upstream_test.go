@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // provider returns an upstream that is connected to the given edge routers and has a class for NTP.
@@ -31,8 +32,8 @@ func provider(name string, n int, routers ...string) *inventory.Upstream {
 
 // viaUpstreams returns an option that makes a mitigation request blackholes from upstreams through
 // edges. Both are comma-separated lists.
-func viaUpstreams(upstreams, edges string) func(*Mitigation) {
-	return func(m *Mitigation) {
+func viaUpstreams(upstreams, edges string) func(*record.Mitigation) {
+	return func(m *record.Mitigation) {
 		m.Action, m.Edges = attack.Action{Kind: attack.RTBH, Upstreams: upstreams}, strings.Split(edges, ",")
 		m.Rules = []flowspec.Rule{{Match: flowspec.Match{Family: flowspec.IPv4, Components: m.Rules[0].Match.Components[:1]}}}
 	}
@@ -50,20 +51,20 @@ func TestEdgeRouterGetsOneBlackholeRoutePerAddress(t *testing.T) {
 	// and the expected Wanted.Next.
 	for _, row := range []struct {
 		name string
-		ms   []*Mitigation
+		ms   []*record.Mitigation
 		now  wanted.Instant
 		want string // as "routers: services until deadline"
 		next wanted.Instant
 	}{
-		{"one upstream", []*Mitigation{testMitigation(1, viaUpstreams("a", "e1,e2"))}, 50, "e1 e2: a until 100", 100},
-		{"two of one mitigation", []*Mitigation{testMitigation(1, viaUpstreams("a,b", "e1,e2"))}, 50, "e1: a until 100; e2: a b until 100", 100},
-		{"two of two mitigations", []*Mitigation{testMitigation(1, viaUpstreams("a", "e1,e2")), testMitigation(2, viaUpstreams("b", "e2"))}, 50, "e1: a until 100; e2: a b until 100", 100},
-		{"the first is over", []*Mitigation{testMitigation(1, viaUpstreams("a", "e1,e2")), testMitigation(2, viaUpstreams("b", "e2"))}, 100, "e2: b until 200", 200},
-		{"one upstream of two mitigations", []*Mitigation{testMitigation(1, viaUpstreams("a", "e1,e2")), testMitigation(2, viaUpstreams("a", "e1,e2"))}, 50, "e1 e2: a until 200", 100},
-		{"a class", []*Mitigation{testMitigation(1, viaUpstreams("a/ntp", "e1,e2"))}, 50, "e1 e2: a/ntp until 100", 100},
-		{"a class of a provider that discards everything", []*Mitigation{testMitigation(1, viaUpstreams("a", "e1,e2")), testMitigation(2, viaUpstreams("a/ntp,c", "e1,e2,e3"))}, 50, "e1 e2: a until 100; e3: c until 200", 100},
-		{"then the class alone", []*Mitigation{testMitigation(1, viaUpstreams("a", "e1,e2")), testMitigation(2, viaUpstreams("a/ntp,c", "e1,e2,e3"))}, 100, "e1 e2: a/ntp until 200; e3: c until 200", 200},
-		{"all are over", []*Mitigation{testMitigation(1, viaUpstreams("a", "e1,e2"))}, 100, "", 0},
+		{"one upstream", []*record.Mitigation{testMitigation(1, viaUpstreams("a", "e1,e2"))}, 50, "e1 e2: a until 100", 100},
+		{"two of one mitigation", []*record.Mitigation{testMitigation(1, viaUpstreams("a,b", "e1,e2"))}, 50, "e1: a until 100; e2: a b until 100", 100},
+		{"two of two mitigations", []*record.Mitigation{testMitigation(1, viaUpstreams("a", "e1,e2")), testMitigation(2, viaUpstreams("b", "e2"))}, 50, "e1: a until 100; e2: a b until 100", 100},
+		{"the first is over", []*record.Mitigation{testMitigation(1, viaUpstreams("a", "e1,e2")), testMitigation(2, viaUpstreams("b", "e2"))}, 100, "e2: b until 200", 200},
+		{"one upstream of two mitigations", []*record.Mitigation{testMitigation(1, viaUpstreams("a", "e1,e2")), testMitigation(2, viaUpstreams("a", "e1,e2"))}, 50, "e1 e2: a until 200", 100},
+		{"a class", []*record.Mitigation{testMitigation(1, viaUpstreams("a/ntp", "e1,e2"))}, 50, "e1 e2: a/ntp until 100", 100},
+		{"a class of a provider that discards everything", []*record.Mitigation{testMitigation(1, viaUpstreams("a", "e1,e2")), testMitigation(2, viaUpstreams("a/ntp,c", "e1,e2,e3"))}, 50, "e1 e2: a until 100; e3: c until 200", 100},
+		{"then the class alone", []*record.Mitigation{testMitigation(1, viaUpstreams("a", "e1,e2")), testMitigation(2, viaUpstreams("a/ntp,c", "e1,e2,e3"))}, 100, "e1 e2: a/ntp until 200; e3: c until 200", 200},
+		{"all are over", []*record.Mitigation{testMitigation(1, viaUpstreams("a", "e1,e2"))}, 100, "", 0},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
@@ -72,7 +73,7 @@ func TestEdgeRouterGetsOneBlackholeRoutePerAddress(t *testing.T) {
 				cs = append(cs, &PutMitigation{m})
 			}
 			w := apply(t, NewState(), 1, cs...).Wanted(WantedInput{
-				Deadline: func(m *Mitigation) wanted.Instant { return wanted.Instant(100 * m.ID) }, Now: row.now,
+				Deadline: func(m *record.Mitigation) wanted.Instant { return wanted.Instant(100 * m.ID) }, Now: row.now,
 			})
 			var got []string
 			for _, r := range w.Set.Routes {
@@ -112,7 +113,7 @@ func TestUpstreamRoutesCountOnlyAtTheirRouters(t *testing.T) {
 	assertEqual(t, "number of FlowSpec routes for the group edge", s.RouteCount(wanted.FlowSpec, flowspec.IPv4, "edge"), 1)
 	r, _ := s.Route(k)
 	assertEqual(t, "routers that receive the route", r.Groups, []string{"e1", "e2", "e3"})
-	s = apply(t, s, 2, &EndMitigation{ID: 1, Cause: EndWithdrawn})
+	s = apply(t, s, 2, &EndMitigation{ID: 1, Cause: record.EndWithdrawn})
 	assertEqual(t, "routes of e1 once M1 is over", s.RouteCount(wanted.Upstream, flowspec.IPv4, "e1"), 0)
 	assertEqual(t, "routes of e3 once M1 is over", s.RouteCount(wanted.Upstream, flowspec.IPv4, "e3"), 1)
 }
@@ -149,7 +150,7 @@ func TestUpstreamRouteMEDChangesOnlyIfRoutersSeeIt(t *testing.T) {
 	for _, row := range []struct {
 		name   string
 		change Change
-		want   Index // expected Changed: 10 if unchanged, 11 if updated
+		want   record.Index // expected Changed: 10 if unchanged, 11 if updated
 	}{
 		{"renewal", &PutMitigation{testMitigation(1, viaUpstreams("a", "e1"), expiring(9))}, 10},
 		{"the same of another mitigation", &PutMitigation{testMitigation(2, viaUpstreams("a", "e1"))}, 10},
@@ -165,7 +166,7 @@ func TestUpstreamRouteMEDChangesOnlyIfRoutersSeeIt(t *testing.T) {
 			s = apply(t, s, 11, row.change)
 			r, _ := s.Route(wanted.UpstreamKey(netip.MustParsePrefix("203.0.113.1/32")))
 			assertEqual(t, "log index of the upstream route's last change", r.Changed, row.want)
-			assertEqual(t, "log index of the FlowSpec route's last change", theRoute(t, s).Changed, Index(10))
+			assertEqual(t, "log index of the FlowSpec route's last change", theRoute(t, s).Changed, record.Index(10))
 		})
 	}
 }

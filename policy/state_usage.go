@@ -6,6 +6,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 	"github.com/tidegate/tidegate/policy/table"
 )
@@ -86,7 +87,7 @@ func (u *budgetUsage) addMitigation(m *keyedMitigation, d int) {
 		return
 	}
 	u.add(sourceMitigationsKey(m.Source), d)
-	if !IsCustomerSource(m.Source) {
+	if !record.IsCustomerSource(m.Source) {
 		u.add(detectorMitigationsKey, d)
 	}
 	k := m.Action.RouteKind()

@@ -21,29 +21,30 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
 // twin is a simple reference implementation of State. It uses plain maps and answers every query by
 // scanning them.
 type twin struct {
-	index       Index
+	index       record.Index
 	at, leaseAt time.Time
-	nextID      MitigationID
+	nextID      record.MitigationID
 	documents   map[inventory.DocumentRef]inventory.Document
-	mitigations map[MitigationID]*Mitigation
-	attacks     map[[2]string]Attack
+	mitigations map[record.MitigationID]*record.Mitigation
+	attacks     map[[2]string]record.Attack
 	results     map[RequestID]Result
 	routes      map[flowspec.Key]twinRoute
-	orders      map[ApprovalID]PendingRequest
+	orders      map[record.ApprovalID]record.PendingRequest
 }
 
 type twinRoute struct {
 	kind           wanted.Kind
 	rule           flowspec.Rule
-	owners         []MitigationID
+	owners         []record.MitigationID
 	groups         []string
-	changed        Index
+	changed        record.Index
 	urgency        uint32
 	expires        time.Time
 	claims         []claim
@@ -52,7 +53,7 @@ type twinRoute struct {
 
 // claim is one mitigation's rule for a key.
 type claim struct {
-	m    *Mitigation
+	m    *record.Mitigation
 	rule flowspec.Rule
 }
 
@@ -64,11 +65,11 @@ func newTwin() *twin {
 	return &twin{
 		nextID:      1,
 		documents:   map[inventory.DocumentRef]inventory.Document{},
-		mitigations: map[MitigationID]*Mitigation{},
-		attacks:     map[[2]string]Attack{},
+		mitigations: map[record.MitigationID]*record.Mitigation{},
+		attacks:     map[[2]string]record.Attack{},
 		results:     map[RequestID]Result{},
 		routes:      map[flowspec.Key]twinRoute{},
-		orders:      map[ApprovalID]PendingRequest{},
+		orders:      map[record.ApprovalID]record.PendingRequest{},
 	}
 }
 
@@ -92,7 +93,7 @@ func (w *twin) apply(e Entry, cs []Change) {
 			w.nextID = max(w.nextID, m.ID+1)
 		case *EndMitigation:
 			m := *w.mitigations[c.ID]
-			m.Phase, m.Changed = Over, e.Index
+			m.Phase, m.Changed = record.Over, e.Index
 			m.End, m.EndedAt, m.EndedBy, m.EndNote = c.Cause, w.at, cmp.Or(c.By, e.By), cmp.Or(c.Note, e.Reason)
 			w.mitigations[c.ID] = &m
 		case *PutAttack:
@@ -113,8 +114,8 @@ func (w *twin) apply(e Entry, cs []Change) {
 		w.recomputeRoutes()
 	}
 	old := func(t time.Time) bool { return w.at.Sub(t) > 24*time.Hour }
-	maps.DeleteFunc(w.attacks, func(_ [2]string, a Attack) bool { return a.Ended && old(a.At) })
-	maps.DeleteFunc(w.attacks, func(_ [2]string, a Attack) bool { return a.Unanswered && w.at.Sub(a.At) >= 10*time.Minute })
+	maps.DeleteFunc(w.attacks, func(_ [2]string, a record.Attack) bool { return a.Ended && old(a.At) })
+	maps.DeleteFunc(w.attacks, func(_ [2]string, a record.Attack) bool { return a.Unanswered && w.at.Sub(a.At) >= 10*time.Minute })
 	maps.DeleteFunc(w.results, func(_ RequestID, r Result) bool { return old(r.At) })
 }
 
@@ -143,7 +144,7 @@ func (w *twin) markRouterMove(before, now inventory.Document) {
 func (w *twin) recomputeRoutes() {
 	claims := map[flowspec.Key][]claim{}
 	kinds := map[flowspec.Key]wanted.Kind{}
-	for m := range w.all(Active) {
+	for m := range w.all(record.Active) {
 		for _, r := range m.Rules {
 			k, kind := r.Match.Key(), wanted.FlowSpec
 			if m.Action.Kind == attack.RTBH {
@@ -168,7 +169,7 @@ func (w *twin) recomputeRoutes() {
 			}
 			return cmp.Or(int(b.m.Origin)-int(a.m.Origin), severityOf(b.m.Action)-severityOf(a.m.Action), cmp.Compare(ra, rb), cmp.Compare(a.m.ID, b.m.ID))
 		})
-		r := twinRoute{kind: kinds[k], rule: cs[0].rule, changed: w.index, urgency: Claim{Mitigation: cs[0].m}.urgency()}
+		r := twinRoute{kind: kinds[k], rule: cs[0].rule, changed: w.index, urgency: record.Claim{Mitigation: cs[0].m}.Urgency()}
 		everywhere := false
 		for _, c := range cs {
 			r.owners = append(r.owners, c.m.ID)
@@ -213,11 +214,11 @@ func isRate(a attack.Action) bool {
 
 // dueOf returns the earliest deadline of a mitigation: its approval timeout, the end of its
 // hold-down time, or its expiry.
-func dueOf(m *Mitigation) time.Time {
-	if m.Awaits.Kind != "" && m.Awaits.Until.Before(m.Expires) && (m.Phase != Ending || m.Awaits.Until.Before(m.EndsAt)) {
+func dueOf(m *record.Mitigation) time.Time {
+	if m.Awaits.Kind != "" && m.Awaits.Until.Before(m.Expires) && (m.Phase != record.Ending || m.Awaits.Until.Before(m.EndsAt)) {
 		return m.Awaits.Until
 	}
-	if m.Phase == Ending && m.EndsAt.Before(m.Expires) {
+	if m.Phase == record.Ending && m.EndsAt.Before(m.Expires) {
 		return m.EndsAt
 	}
 	return m.Expires
@@ -225,10 +226,10 @@ func dueOf(m *Mitigation) time.Time {
 
 // all yields the mitigations in phase ph, ordered by ID. Phase 0 selects all, and Active includes
 // Ending.
-func (w *twin) all(ph Phase) iter.Seq[*Mitigation] {
-	return func(yield func(*Mitigation) bool) {
+func (w *twin) all(ph record.Phase) iter.Seq[*record.Mitigation] {
+	return func(yield func(*record.Mitigation) bool) {
 		for _, id := range slices.Sorted(maps.Keys(w.mitigations)) {
-			if m := w.mitigations[id]; (ph == 0 || m.Phase == ph || ph == Active && m.Phase == Ending) && !yield(m) {
+			if m := w.mitigations[id]; (ph == 0 || m.Phase == ph || ph == record.Active && m.Phase == record.Ending) && !yield(m) {
 				return
 			}
 		}
@@ -409,24 +410,24 @@ func agreeOnDocuments(t *testing.T, s *State, w *twin) {
 
 func agreeOnMitigations(t *testing.T, s *State, w *twin, r *rand.Rand) {
 	t.Helper()
-	active := slices.Collect(w.all(Active))
+	active := slices.Collect(w.all(record.Active))
 	assertEqual(t, "Mitigations", slices.Collect(s.Mitigations()), slices.Collect(w.all(0)))
 	assertEqual(t, "Active", slices.Collect(s.Active()), active)
 	assertEqual(t, "ActiveCount", s.ActiveCount(), len(active))
 	for i := range customers {
 		id := customerID(i)
-		of := slices.DeleteFunc(slices.Clone(active), func(m *Mitigation) bool { return m.Customer != id })
+		of := slices.DeleteFunc(slices.Clone(active), func(m *record.Mitigation) bool { return m.Customer != id })
 		assertEqual(t, "ActiveOf", slices.Collect(s.ActiveOf(id)), of)
 		assertEqual(t, "ActiveCountOf", s.ActiveCountOf(id), len(of))
 	}
 	agreeOnDestinations(t, s, active, r)
-	assertEqual(t, "Pending", slices.Collect(s.Pending()), slices.Collect(w.all(Pending)))
-	assertEqual(t, "PendingCount", s.PendingCount(), len(slices.Collect(w.all(Pending))))
+	assertEqual(t, "Pending", slices.Collect(s.Pending()), slices.Collect(w.all(record.Pending)))
+	assertEqual(t, "PendingCount", s.PendingCount(), len(slices.Collect(w.all(record.Pending))))
 	active = slices.Collect(w.all(0)) // now including the pending ones
-	active = slices.DeleteFunc(active, func(m *Mitigation) bool { return m.Phase == Over })
-	assertEqual(t, "Awaiting", slices.Collect(s.Awaiting()), slices.DeleteFunc(slices.Clone(active), func(m *Mitigation) bool { return m.Awaits.Kind == "" }))
-	assertEqual(t, "Unapproved", slices.Collect(s.Unapproved()), slices.DeleteFunc(slices.Clone(active), func(m *Mitigation) bool { return !m.BreakGlass() }))
-	slices.SortStableFunc(active, func(a, b *Mitigation) int { return dueOf(a).Compare(dueOf(b)) })
+	active = slices.DeleteFunc(active, func(m *record.Mitigation) bool { return m.Phase == record.Over })
+	assertEqual(t, "Awaiting", slices.Collect(s.Awaiting()), slices.DeleteFunc(slices.Clone(active), func(m *record.Mitigation) bool { return m.Awaits.Kind == "" }))
+	assertEqual(t, "Unapproved", slices.Collect(s.Unapproved()), slices.DeleteFunc(slices.Clone(active), func(m *record.Mitigation) bool { return !m.BreakGlass() }))
+	slices.SortStableFunc(active, func(a, b *record.Mitigation) int { return dueOf(a).Compare(dueOf(b)) })
 	open := agreeOnOrders(t, s, w)
 	first, ok := s.NextDue()
 	assertEqual(t, "NextDue found", ok, len(active)+len(open) > 0)
@@ -439,7 +440,7 @@ func agreeOnMitigations(t *testing.T, s *State, w *twin, r *rand.Rand) {
 	}
 	if len(active) > 0 {
 		middle := dueOf(active[len(active)/2])
-		expired := slices.DeleteFunc(active, func(m *Mitigation) bool { return dueOf(m).After(middle) })
+		expired := slices.DeleteFunc(active, func(m *record.Mitigation) bool { return dueOf(m).After(middle) })
 		assertEqual(t, "DueBy", slices.Collect(s.DueBy(middle)), expired)
 	}
 }
@@ -447,16 +448,16 @@ func agreeOnMitigations(t *testing.T, s *State, w *twin, r *rand.Rand) {
 // agreeOnOrders compares the stored requests, and returns the timeouts of the pending ones.
 func agreeOnOrders(t *testing.T, s *State, w *twin) []time.Time {
 	t.Helper()
-	var all []PendingRequest
+	var all []record.PendingRequest
 	var open []time.Time
 	for _, id := range slices.Sorted(maps.Keys(w.orders)) {
 		o := w.orders[id]
 		all = append(all, o)
-		if o.Status == OrderPending {
+		if o.Status == record.OrderPending {
 			open = append(open, o.Until)
 		}
 	}
-	var got []PendingRequest
+	var got []record.PendingRequest
 	for o := range s.Orders() {
 		got = append(got, *o)
 	}
@@ -472,7 +473,7 @@ func agreeOnOrders(t *testing.T, s *State, w *twin) []time.Time {
 
 // agreeOnDestinations compares the active mitigations whose destinations contain or overlap random
 // prefixes.
-func agreeOnDestinations(t *testing.T, s *State, active []*Mitigation, r *rand.Rand) {
+func agreeOnDestinations(t *testing.T, s *State, active []*record.Mitigation, r *rand.Rand) {
 	t.Helper()
 	ps := randomPrefixes(r, 1+r.IntN(3))
 	for _, m := range active {
@@ -482,8 +483,8 @@ func agreeOnDestinations(t *testing.T, s *State, active []*Mitigation, r *rand.R
 	}
 	for i := range customers {
 		id := customerID(i)
-		having := func(meets func(piece, p netip.Prefix) bool, ps ...netip.Prefix) []*Mitigation {
-			return slices.DeleteFunc(slices.Clone(active), func(m *Mitigation) bool {
+		having := func(meets func(piece, p netip.Prefix) bool, ps ...netip.Prefix) []*record.Mitigation {
+			return slices.DeleteFunc(slices.Clone(active), func(m *record.Mitigation) bool {
 				return m.Customer != id || !slices.ContainsFunc(m.Cut.Pieces, func(piece netip.Prefix) bool {
 					return slices.ContainsFunc(ps, func(p netip.Prefix) bool { return meets(piece, p) })
 				})
@@ -506,7 +507,7 @@ func agreeOnRoutes(t *testing.T, s *State, w *twin) {
 	t.Helper()
 	keys := slices.Sorted(maps.Keys(w.routes))
 	set := s.Wanted(WantedInput{
-		Deadline:   func(m *Mitigation) wanted.Instant { return wanted.Instant(m.Expires.UnixNano()) },
+		Deadline:   func(m *record.Mitigation) wanted.Instant { return wanted.Instant(m.Expires.UnixNano()) },
 		LeaseUntil: 77,
 		Secret:     func(name string) (string, bool) { return "secret of " + name, true },
 	}).Set
@@ -615,7 +616,7 @@ func (r twinRoute) wanted(k flowspec.Key, groups []string) []*wanted.Route {
 	var out []*wanted.Route
 	for i, c := range r.claims {
 		w := base
-		w.Rule, w.Urgency, w.NotAfter = c.rule, Claim{Mitigation: c.m}.urgency(), deadline(c)
+		w.Rule, w.Urgency, w.NotAfter = c.rule, record.Claim{Mitigation: c.m}.Urgency(), deadline(c)
 		for _, g := range groups {
 			if f, ok := first[g]; ok && f == i {
 				w.Groups = append(w.Groups, g)
@@ -719,16 +720,16 @@ func agreeOnSpace(t *testing.T, s *State, w *twin, p netip.Prefix) {
 // and mitigations, and returns the number of such routes.
 func (w *twin) checkUpstreamRoutes(s *State, now time.Time) (n int, err error) {
 	provides := func(service string) *inventory.Upstream {
-		d, _ := w.documents[inventory.DocumentRef{Kind: inventory.KindUpstream, Name: ProviderOf(service)}].(*inventory.Upstream)
+		d, _ := w.documents[inventory.DocumentRef{Kind: inventory.KindUpstream, Name: record.ProviderOf(service)}].(*inventory.Upstream)
 		return d
 	}
-	for m := range w.all(Active) {
+	for m := range w.all(record.Active) {
 		if gone := slices.IndexFunc(m.Action.Upstream(), func(service string) bool { return provides(service) == nil }); gone >= 0 && len(m.Rules) > 0 {
 			return 0, fmt.Errorf("M%d requests blackholes from %s, but one of these upstreams does not exist", m.ID, m.Action.Upstreams)
 		}
 	}
 	asked := map[string]map[netip.Prefix]bool{}
-	in := WantedInput{Deadline: func(m *Mitigation) wanted.Instant { return wanted.Instant(m.Expires.UnixNano()) }}
+	in := WantedInput{Deadline: func(m *record.Mitigation) wanted.Instant { return wanted.Instant(m.Expires.UnixNano()) }}
 	for _, route := range s.Wanted(in).Set.Routes {
 		if route.Kind != wanted.Upstream {
 			continue
@@ -754,7 +755,7 @@ func (w *twin) checkUpstreamRoutes(s *State, now time.Time) (n int, err error) {
 				}
 			}
 			end := now
-			for m := range w.all(Active) {
+			for m := range w.all(record.Active) {
 				if m.Customer == customer.ID && slices.Contains(m.Action.Upstream(), service) && slices.Contains(m.Cut.Pieces, dst) && m.Expires.After(end) {
 					end = m.Expires
 				}
@@ -796,9 +797,9 @@ func (w *twin) checkDiversionRoute(route *wanted.Route, dst netip.Prefix) error 
 			}
 		}
 	}
-	for m := range w.all(Active) {
+	for m := range w.all(record.Active) {
 		requestsRoute := slices.Contains(route.Upstreams, m.Action.Upstreams) && slices.Contains(m.Cut.Pieces, dst)
-		if requestsRoute && (m.Origin != FromOperator || !m.Action.Divert) {
+		if requestsRoute && (m.Origin != record.FromOperator || !m.Action.Divert) {
 			return fmt.Errorf("M%d (%s, origin %v) diverts %s, want a manual diversion", m.ID, m.Action, m.Origin, dst)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestPropertyUpstreamRoutesAreAuthorized requests upstream blackholes through policy steps and as
@@ -168,7 +169,7 @@ func scrubbingCentre(router string) *inventory.Upstream {
 func randomDiversionRequest(r *rand.Rand, s *policy.State, now time.Time) decide.Request {
 	host := netip.PrefixFrom(netip.AddrFrom4([4]byte{203, 0, 113, byte(r.IntN(256))}), 32)
 	for m := range s.Active() {
-		if m.Awaits.Kind == policy.AskStep && r.IntN(2) == 0 {
+		if m.Awaits.Kind == record.AskStep && r.IntN(2) == 0 {
 			return &decide.ApproveRequest{Mitigation: m.ID}
 		}
 	}
@@ -245,9 +246,9 @@ func randomUpstreamRequest(r *rand.Rand, s *policy.State, now time.Time) decide.
 		return &decide.StartRequest{Targets: targets, Action: randomAsk(r), Lifetime: time.Duration(1+r.IntN(60)) * time.Minute}
 	case 3, 4, 5, 6:
 		name := []string{"a", "a", "b", "c"}[r.IntN(4)]
-		q := &decide.EscalateRequest{Loads: []policy.LinkLoad{{Upstream: name, Rate: []flowspec.BytesPerSecond{0.5e9, 1.2e9, 1.25e9}[r.IntN(3)], At: now, Source: "flows"}}}
+		q := &decide.EscalateRequest{Loads: []record.LinkLoad{{Upstream: name, Rate: []flowspec.BytesPerSecond{0.5e9, 1.2e9, 1.25e9}[r.IntN(3)], At: now, Source: "flows"}}}
 		for m := range s.Active() {
-			q.Reports = append(q.Reports, policy.AttackReport{ID: m.ID, At: now, Confidence: 1, Rate: flowspec.BytesPerSecond(r.IntN(1e9))})
+			q.Reports = append(q.Reports, record.AttackReport{ID: m.ID, At: now, Confidence: 1, Rate: flowspec.BytesPerSecond(r.IntN(1e9))})
 		}
 		return q
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -100,7 +101,7 @@ const DefaultRetryDelay = time.Second
 
 // refusedError reports that an operator's request was evaluated and refused.
 type refusedError struct {
-	verdict policy.Verdict
+	verdict record.Verdict
 	details []protoadapt.MessageV1 // extra status details, such as a plan
 }
 
@@ -116,7 +117,7 @@ func (e *NotFoundError) Error() string { return e.Message }
 
 // MitigationNotFound returns the error for an unknown mitigation ID. It has the same reason code as
 // a refused write to an unknown mitigation.
-func MitigationNotFound(id policy.MitigationID) error {
+func MitigationNotFound(id record.MitigationID) error {
 	return &NotFoundError{Message: "there is no mitigation " + convert.FormatID(id), Code: reason.UnknownMitigation}
 }
 
@@ -227,7 +228,7 @@ func refusedStatus(e *refusedError) *status.Status {
 	}
 	text := display.RoundRates(e.verdict.Reason.Text)
 	st := WithReason(code, string(e.verdict.Reason.Code), text)
-	if e.verdict.Kind == policy.Retry {
+	if e.verdict.Kind == record.Retry {
 		after := max(e.verdict.RetryAfter, time.Millisecond)
 		st = WithReason(codes.Unavailable, string(e.verdict.Reason.Code), text)
 		st = WithDetails(st, &errdetails.RetryInfo{RetryDelay: durationpb.New(after)})
@@ -265,7 +266,7 @@ func noLeaderText(e *controller.NotLeaderError) string {
 // RefusalError returns the error for a decision whose verdict is Refused or Retry, and nil for any
 // other decision.
 func RefusalError(d decide.Decision, details ...protoadapt.MessageV1) error {
-	if d.Verdict.Kind != policy.Refused && d.Verdict.Kind != policy.Retry {
+	if d.Verdict.Kind != record.Refused && d.Verdict.Kind != record.Retry {
 		return nil
 	}
 	if len(d.Violations) > 0 {

@@ -21,6 +21,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -32,14 +33,14 @@ const Detector = "flows"
 type Cluster struct {
 	// Full lists the loads of the transit circuits that are simulated as full. Advance takes them
 	// into account when it escalates mitigations.
-	Full []policy.LinkLoad
+	Full []record.LinkLoad
 	// Judged, if not nil, is called after each well-formed signal is decided. It receives the
 	// signal in its API form, the parsed signal, and the verdict.
-	Judged func(*pb.Signal, *attack.Signal, policy.Verdict)
+	Judged func(*pb.Signal, *attack.Signal, record.Verdict)
 
 	state       *policy.State
 	start, now  time.Time
-	lastReports map[policy.MitigationID]lastReport
+	lastReports map[record.MitigationID]lastReport
 }
 
 // lastReport summarises the latest signals for a mitigation. A real leader also keeps this data in
@@ -48,7 +49,7 @@ type lastReport struct {
 	// renewed is the time of the last signal that reported the attack as ongoing.
 	renewed time.Time
 	// step is the last report that counts towards an escalation step.
-	step policy.AttackReport
+	step record.AttackReport
 }
 
 // InvalidError lists the validation errors in the documents that were passed to New.
@@ -71,13 +72,13 @@ func New(documents []*pb.Document, now time.Time) (*Cluster, error) {
 	if len(violations) > 0 {
 		return nil, &InvalidError{convert.ViolationsProto(violations)}
 	}
-	c := &Cluster{state: policy.NewState(), start: now, now: now, lastReports: map[policy.MitigationID]lastReport{}}
+	c := &Cluster{state: policy.NewState(), start: now, now: now, lastReports: map[record.MitigationID]lastReport{}}
 	c.decideAndApply(operator, &decide.FinalizeRequest{Level: policy.LevelMax})
 	decision := c.decideAndApply(operator, &decide.ApplyRequest{Documents: valid})
 	switch {
 	case len(decision.Violations) > 0:
 		return nil, &InvalidError{convert.ViolationsProto(decision.Violations)}
-	case decision.Verdict.Kind == policy.Refused:
+	case decision.Verdict.Kind == record.Refused:
 		return nil, errors.New(decision.Verdict.Reason.Text)
 	}
 	c.Advance(now)
@@ -99,7 +100,7 @@ func (c *Cluster) Advance(now time.Time) {
 	var escalate decide.EscalateRequest
 	for _, id := range slices.Sorted(maps.Keys(c.lastReports)) {
 		m, ok := c.state.Mitigation(id)
-		if !ok || m.Phase != policy.Active {
+		if !ok || m.Phase != record.Active {
 			delete(c.lastReports, id)
 			continue
 		}
@@ -130,7 +131,7 @@ func (c *Cluster) Advance(now time.Time) {
 func (c *Cluster) healthyScrubbers() *decide.ScrubberRequest {
 	var request decide.ScrubberRequest
 	for scrubber := range c.state.Scrubbers() {
-		request.Checks = append(request.Checks, policy.ScrubberCheck{
+		request.Checks = append(request.Checks, record.ScrubberCheck{
 			Name: scrubber.Name, URL: scrubber.HealthCheck.URL, Count: 1, Since: c.start, At: c.now,
 		})
 	}
@@ -150,12 +151,12 @@ func (c *Cluster) Judge(source string, in *pb.Signal, estimate *attack.Estimate)
 		}
 	}
 	signal.Estimate = estimate
-	verdict := c.decideAndApply(policy.Principal("detector/"+source), &decide.SignalRequest{Signal: signal}).Verdict
+	verdict := c.decideAndApply(record.Principal("detector/"+source), &decide.SignalRequest{Signal: signal}).Verdict
 	if decide.Renews(&verdict, &signal) {
 		last := c.lastReports[verdict.Mitigation]
 		last.renewed = c.now
-		if verdict.Kind != policy.Observed {
-			last.step = policy.AttackReport{
+		if verdict.Kind != record.Observed {
+			last.step = record.AttackReport{
 				ID: verdict.Mitigation, At: c.now, Confidence: signal.Confidence, Source: source,
 				Rate: flowspec.BytesPerSecond(signal.BitsPerSecond / 8),
 			}
@@ -175,7 +176,7 @@ func (c *Cluster) Mitigation(id string) *pb.Mitigation {
 	if err != nil {
 		return nil
 	}
-	m, ok := c.state.Mitigation(policy.MitigationID(number))
+	m, ok := c.state.Mitigation(record.MitigationID(number))
 	if !ok {
 		return nil
 	}
@@ -196,7 +197,7 @@ func (c *Cluster) Targets(context.Context) (*pb.ListTargetsResponse, error) {
 
 // decideAndApply decides a request and applies the resulting changes as one log entry. If they
 // cannot be applied, it returns a refusal.
-func (c *Cluster) decideAndApply(by policy.Principal, request decide.Request) decide.Decision {
+func (c *Cluster) decideAndApply(by record.Principal, request decide.Request) decide.Decision {
 	entry := policy.Entry{Index: c.state.Index() + 1, At: c.now, By: by, Reason: "rehearsal"}
 	decision := decide.Decide(c.state, request, entry)
 	if len(decision.Changes) == 0 {
@@ -204,7 +205,7 @@ func (c *Cluster) decideAndApply(by policy.Principal, request decide.Request) de
 	}
 	next, err := c.state.Apply(entry, decision.Changes)
 	if err != nil {
-		return decide.Decision{Verdict: policy.Verdict{Kind: policy.Refused, Reason: reason.Reason{
+		return decide.Decision{Verdict: record.Verdict{Kind: record.Refused, Reason: reason.Reason{
 			Code: reason.Internal, Text: fmt.Sprintf("the decision cannot be applied to the state: %v", err),
 		}}}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -22,7 +23,7 @@ func (s *site) congestCircuit() string {
 		s.t.Fatal(err)
 	}
 	s.observe("a", attack.VectorNTPAmplification, 8e9)
-	load := policy.LinkLoad{Upstream: u.Name, Rate: u.Capacity, At: time.Now(), Over: time.Minute}
+	load := record.LinkLoad{Upstream: u.Name, Rate: u.Capacity, At: time.Now(), Over: time.Minute}
 	s.cluster.Node("n1").ReportLoad(load)
 	flood := &pb.CircuitFlood{
 		Owner: "customer", Customers: []string{"uni-a"}, Targets: []string{"203.0.113.9/32"},

@@ -22,6 +22,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -179,7 +180,7 @@ func (s *site) observe(id string, vector attack.Vector, bits float64) {
 
 func (s *site) observeAt(target, id string, vector attack.Vector, bits float64) {
 	sig := &attack.Signal{Source: "flowmon", AttackID: id, Vector: vector, BitsPerSecond: bits, Targets: []netip.Prefix{netip.MustParsePrefix(target + "/32")}}
-	s.attacks.Add(s.cluster.State(), sig, policy.Verdict{Kind: policy.Observed, Reason: reason.PolicyObserves.Textf("policy p only observes")}, time.Now(), incident.Facts{})
+	s.attacks.Add(s.cluster.State(), sig, record.Verdict{Kind: record.Observed, Reason: reason.PolicyObserves.Textf("policy p only observes")}, time.Now(), incident.Facts{})
 }
 
 // firstPreviewLink returns the URL of the first preview button that the home page shows to an
@@ -264,7 +265,7 @@ func TestHeadlineReportsProblems(t *testing.T) {
 	t.Run("no customer's addresses, in packets", func(t *testing.T) {
 		s := newSite(t)
 		sig := &attack.Signal{Source: "flowmon", AttackID: "a", PacketsPerSecond: 30e6, Targets: []netip.Prefix{netip.MustParsePrefix("192.0.2.77/32")}}
-		s.attacks.Add(s.cluster.State(), sig, policy.Verdict{Kind: policy.Refused, Reason: reason.TargetNotOfficial.Textf("no customer's")}, time.Now(), incident.Facts{})
+		s.attacks.Add(s.cluster.State(), sig, record.Verdict{Kind: record.Refused, Reason: reason.TargetNotOfficial.Textf("no customer's")}, time.Now(), incident.Facts{})
 		s.checkPage("operator/olga", "/", "A large attack is not mitigated", "30Mpps of attack traffic")
 	})
 	t.Run("a customer is cut off", func(t *testing.T) {

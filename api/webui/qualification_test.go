@@ -6,6 +6,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestRoutersPageShowsQualificationTestResult checks that the routers page shows a router as not
@@ -14,13 +15,13 @@ func TestRoutersPageShowsQualificationTestResult(t *testing.T) {
 	s := newSite(t)
 	s.checkPage("operator/olga", "/routers", "Not qualified")
 	router, _ := s.cluster.State().Router("edge1")
-	for outcome, want := range map[policy.CheckOutcome]string{
-		policy.CheckExact:       "Qualified",
-		policy.CheckTooMuch:     "edge1 failed its qualification",
-		policy.CheckNotMeasured: "Incomplete",
+	for outcome, want := range map[record.CheckOutcome]string{
+		record.CheckExact:       "Qualified",
+		record.CheckTooMuch:     "edge1 failed its qualification",
+		record.CheckNotMeasured: "Incomplete",
 	} {
-		q := policy.Qualification{Router: router.Name, Address: router.Address, At: time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)}
-		q.Checks = []policy.CheckResult{{Family: flowspec.IPv4, Outcome: outcome}, {Family: flowspec.IPv6, Outcome: policy.CheckExact}}
+		q := record.Qualification{Router: router.Name, Address: router.Address, At: time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)}
+		q.Checks = []record.CheckResult{{Family: flowspec.IPv4, Outcome: outcome}, {Family: flowspec.IPv6, Outcome: record.CheckExact}}
 		if err := s.cluster.Put(&policy.PutQualification{Qualification: q}); err != nil {
 			t.Fatal(err)
 		}

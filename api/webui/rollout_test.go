@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -69,7 +70,7 @@ func TestLinkAttackInObserveModeOffersAccessList(t *testing.T) {
 		Targets:    []netip.Prefix{customer.Links[0].Prefix},
 		Signatures: []attack.Signature{{Match: flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Proto(17)}}}},
 	}
-	s.attacks.Add(s.cluster.State(), signal, policy.Verdict{Kind: policy.Observed}, time.Now(), incident.Facts{ObserveMode: true})
+	s.attacks.Add(s.cluster.State(), signal, record.Verdict{Kind: record.Observed}, time.Now(), incident.Facts{ObserveMode: true})
 	_, body, _ := s.do("operator/alice", http.MethodGet, "/", nil)
 	if !strings.Contains(body, "Signature and access list") || strings.Contains(body, "would discard") || strings.Contains(body, "/start?") {
 		t.Errorf("GET /: want \"Signature and access list\", and neither \"would discard\" nor a start link; body:\n%s", body)

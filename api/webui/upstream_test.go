@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -25,8 +26,8 @@ func TestPagesShowUpstreamLoadAndBlackholes(t *testing.T) {
 	if err := s.cluster.Put(
 		&policy.PutDocument{Document: &inventory.Upstream{Name: "transit-a", Capacity: 100e9 / 8, Tag: "65001:9001", Routers: []inventory.UpstreamRouter{{Router: "edge1"}}}},
 		&policy.PutDocument{Document: &inventory.Upstream{Name: "transit-b", Capacity: 100e9 / 8, Tag: "65001:9001", Routers: []inventory.UpstreamRouter{{Router: "edge1"}}}},
-		&policy.PutMitigation{Mitigation: &policy.Mitigation{
-			ID: 1, Origin: policy.FromOperator, Phase: policy.Active, Customer: "uni-a", Targets: []netip.Prefix{p}, Cut: policy.Cut{Pieces: []netip.Prefix{p}},
+		&policy.PutMitigation{Mitigation: &record.Mitigation{
+			ID: 1, Origin: record.FromOperator, Phase: record.Active, Customer: "uni-a", Targets: []netip.Prefix{p}, Cut: record.Cut{Pieces: []netip.Prefix{p}},
 			Rules:  []flowspec.Rule{{Match: flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Destination(p)}}}},
 			Action: attack.AskUpstream("transit-a"), Created: now, Lifetime: time.Hour, Expires: now.Add(time.Hour),
 		}},
@@ -38,11 +39,11 @@ func TestPagesShowUpstreamLoadAndBlackholes(t *testing.T) {
 	}
 	// The provider blackholes of M3 and M4 are suspended to test whether the attack continues.
 	// Meanwhile M3 applies its first escalation step, and M4 has no rules.
-	probing := func(id policy.MitigationID, step int, a attack.Action, rules []flowspec.Rule) *policy.PutMitigation {
-		return &policy.PutMitigation{Mitigation: &policy.Mitigation{
-			ID: id, Origin: policy.FromPolicy, Phase: policy.Active, Customer: "uni-a", Targets: []netip.Prefix{p}, Cut: policy.Cut{Pieces: []netip.Prefix{p}}, Rules: rules,
+	probing := func(id record.MitigationID, step int, a attack.Action, rules []flowspec.Rule) *policy.PutMitigation {
+		return &policy.PutMitigation{Mitigation: &record.Mitigation{
+			ID: id, Origin: record.FromPolicy, Phase: record.Active, Customer: "uni-a", Targets: []netip.Prefix{p}, Cut: record.Cut{Pieces: []netip.Prefix{p}}, Rules: rules,
 			Ladder: []inventory.Step{{Action: attack.Action{Kind: attack.Discard}}, {Action: attack.AskUpstream("transit-b/ntp")}, {Action: attack.AskUpstream("transit-a", "transit-b")}},
-			Action: a, Step: step, StepSince: now, Hold: policy.Hold{Step: 2, For: 30 * time.Minute, Until: now.Add(5 * time.Minute)},
+			Action: a, Step: step, StepSince: now, Hold: record.Hold{Step: 2, For: 30 * time.Minute, Until: now.Add(5 * time.Minute)},
 			Created: now, Lifetime: time.Hour, Expires: now.Add(time.Hour),
 		}}
 	}
@@ -50,8 +51,8 @@ func TestPagesShowUpstreamLoadAndBlackholes(t *testing.T) {
 	// has ended. M6 awaits approval.
 	all := []flowspec.Rule{{Match: flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Destination(p)}}}}
 	holds, pending := probing(5, 2, attack.AskUpstream("transit-a", "transit-b"), all), probing(6, 2, attack.AskUpstream("transit-a"), all)
-	holds.Mitigation.Policy, holds.Mitigation.Phase, holds.Mitigation.EndsAt = "floods", policy.Ending, holds.Mitigation.Hold.Until
-	pending.Mitigation.Phase, pending.Mitigation.Hold = policy.Pending, policy.Hold{}
+	holds.Mitigation.Policy, holds.Mitigation.Phase, holds.Mitigation.EndsAt = "floods", record.Ending, holds.Mitigation.Hold.Until
+	pending.Mitigation.Phase, pending.Mitigation.Hold = record.Pending, record.Hold{}
 	if err := s.cluster.Put(
 		holds, pending,
 		probing(3, 0, attack.Action{Kind: attack.Discard}, []flowspec.Rule{{
@@ -64,7 +65,7 @@ func TestPagesShowUpstreamLoadAndBlackholes(t *testing.T) {
 	}
 	for i, kind := range []attack.SignalKind{attack.SignalStart, attack.SignalEnd} {
 		one := attack.Signal{Source: "flowmon", AttackID: "a", Seq: uint64(i + 1), Kind: kind, Vector: attack.VectorUDPFlood, Targets: []netip.Prefix{p}, BitsPerSecond: 97e9}
-		s.attacks.Add(s.cluster.State(), &one, policy.Verdict{Mitigation: 5}, now, incident.Facts{})
+		s.attacks.Add(s.cluster.State(), &one, record.Verdict{Mitigation: 5}, now, incident.Facts{})
 	}
 	// This load fills transit-b. The state of transit-c is unknown because it has no capacity, and
 	// that of transit-a because it has no load report.
@@ -122,8 +123,8 @@ func TestPagesDistinguishDiversionFromBlackhole(t *testing.T) {
 	now := time.Now()
 	if err := s.cluster.Put(
 		&policy.PutDocument{Document: &inventory.Upstream{Name: "centre", Tag: "65001:9100", Routers: []inventory.UpstreamRouter{{Router: "edge1"}}, Diverts: prefixes}},
-		&policy.PutMitigation{Mitigation: &policy.Mitigation{
-			ID: 1, Origin: policy.FromOperator, Phase: policy.Active, Customer: "uni-a", Targets: prefixes, Cut: policy.Cut{Pieces: prefixes},
+		&policy.PutMitigation{Mitigation: &record.Mitigation{
+			ID: 1, Origin: record.FromOperator, Phase: record.Active, Customer: "uni-a", Targets: prefixes, Cut: record.Cut{Pieces: prefixes},
 			Rules:  []flowspec.Rule{{Match: flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Destination(prefixes[0])}}}},
 			Action: attack.Action{Kind: attack.RTBH, Upstreams: "centre", Divert: true}, Created: now, Lifetime: time.Hour, Expires: now.Add(time.Hour),
 		}},

@@ -26,10 +26,10 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/internal/notify/mail"
 	"github.com/tidegate/tidegate/internal/testing/apitest"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -164,7 +164,7 @@ func TestPagesRenderAndEscapeForEachRole(t *testing.T) {
 // if many larger attacks target addresses that belong to no customer.
 func TestAlarmNotHiddenByLargerAttacks(t *testing.T) {
 	s := newSite(t)
-	refused := policy.Verdict{Kind: policy.Refused}
+	refused := record.Verdict{Kind: record.Refused}
 	// The first attack is a small one on uni-a. The others are larger, and too many for the short
 	// list of attacks.
 	for i := range 2 * shortAttackLimit {
@@ -296,7 +296,7 @@ func TestReadDrillSummary(t *testing.T) {
 // checks the display text of outcomes.
 func TestAuditPageRewordsNodeReasonsButNotUserReasons(t *testing.T) {
 	s := newSite(t)
-	for i, by := range []policy.Principal{"member/n1", "admin/root"} {
+	for i, by := range []record.Principal{"member/n1", "admin/root"} {
 		docs := []inventory.Document{&inventory.Detector{Name: "d" + strconv.Itoa(i)}}
 		if _, err := s.cluster.Node("n1").Write(t.Context(), controller.Command{By: by, Reason: "mail to customers", Request: &decide.ApplyRequest{Documents: docs}}); err != nil {
 			t.Fatal(err)

@@ -25,6 +25,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // The kinds of line.
@@ -137,7 +138,7 @@ func newRecordLine(r *policy.AuditRecord) *recordLine {
 
 func (l *recordLine) toAuditRecord() *policy.AuditRecord {
 	r := &policy.AuditRecord{
-		Seq: l.Seq, Index: policy.Index(l.Index), At: l.At.UTC(), By: policy.Principal(l.By), RequestID: policy.RequestID(l.RequestID),
+		Seq: l.Seq, Index: record.Index(l.Index), At: l.At.UTC(), By: record.Principal(l.By), RequestID: policy.RequestID(l.RequestID),
 		Reason: l.Reason, Objects: l.Objects, Differences: l.Differences, More: l.More, Digest: l.Digest, Prev: l.Prev, Hash: l.Hash,
 	}
 	for _, c := range l.Changes {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidegate/tidegate/controller/audit"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 func epoch() time.Time { return time.Date(2026, 1, 2, 3, 4, 5, 6, time.UTC) }
@@ -28,7 +29,7 @@ func appendRecords(t testing.TB, s *policy.State, n int) *policy.State {
 		next, err := s.Apply(policy.Entry{
 			Index: i, At: epoch().Add(time.Duration(i) * time.Second), By: "operator/alice", Reason: "ticket <4711> & \"more\"",
 			RequestID: policy.RequestID(fmt.Sprint("r", i)), Digest: [32]byte{1, byte(i), byte(i >> 8)},
-		}, append(cs, &policy.PutLease{}, &policy.PutAttack{Attack: policy.Attack{Source: "fnm", AttackID: fmt.Sprint(i)}}))
+		}, append(cs, &policy.PutLease{}, &policy.PutAttack{Attack: record.Attack{Source: "fnm", AttackID: fmt.Sprint(i)}}))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -243,7 +244,7 @@ func TestVerifyDetectsForgedLinesWithValidDigests(t *testing.T) {
 func TestRewrittenFileDiffersOnlyInLastHash(t *testing.T) {
 	a := verify(t, encodeFile(t, appendRecords(t, policy.NewState(), 6)))
 	s := policy.NewState()
-	for i := policy.Index(1); i <= 6; i++ {
+	for i := record.Index(1); i <= 6; i++ {
 		cs := []policy.Change{&policy.PutLease{}}
 		if i == 1 {
 			cs = []policy.Change{&policy.BeginAudit{}}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // timeLayout is the format of the times in findings.
@@ -168,7 +168,7 @@ type slotOutput struct{ refused, id string }
 // none) and the highest ID so far.
 type slotState struct {
 	active string
-	newest policy.MitigationID
+	newest record.MitigationID
 }
 
 // findNonLinearizableSlot returns the name of a slot whose writes are not linearizable, or "" if
@@ -212,7 +212,7 @@ func slotModel() porcupine.Model {
 				return now.active == got.id, now
 			}
 			n, err := strconv.ParseUint(strings.TrimPrefix(got.id, "M"), 10, 64)
-			return err == nil && policy.MitigationID(n) > now.newest, slotState{got.id, policy.MitigationID(n)}
+			return err == nil && record.MitigationID(n) > now.newest, slotState{got.id, record.MitigationID(n)}
 		},
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/record"
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
@@ -109,18 +110,18 @@ func TestLaterMitigationsAreComposedWithOldOnes(t *testing.T) {
 }
 
 // write commits a request. It fails the test if the request is refused.
-func write(t *testing.T, c *controller.Controller, r decide.Request) policy.Verdict {
+func write(t *testing.T, c *controller.Controller, r decide.Request) record.Verdict {
 	t.Helper()
 	out, err := c.Write(t.Context(), controller.Command{By: "admin/test", Reason: "test", Request: r})
 	must(t, err)
-	if v := out.Decision.Verdict; v.Kind == policy.Refused {
+	if v := out.Decision.Verdict; v.Kind == record.Refused {
 		t.Fatalf("%T was refused: %+v", r, v)
 	}
 	return out.Decision.Verdict
 }
 
 // startLimit starts a mitigation with the given rule, whose action must be a rate limit.
-func startLimit(t *testing.T, c *controller.Controller, text string) policy.MitigationID {
+func startLimit(t *testing.T, c *controller.Controller, text string) record.MitigationID {
 	t.Helper()
 	rule, err := flowspec.ParseRule(text)
 	must(t, err)

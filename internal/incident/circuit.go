@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -37,7 +38,7 @@ const (
 type CircuitReading struct {
 	Upstream *inventory.Upstream
 	// Load is the latest measurement. It is the zero value if there is none.
-	Load policy.LinkLoad
+	Load record.LinkLoad
 	// Estimated is true if Load was derived from flow samples.
 	Estimated bool
 	// Floods lists the floods in the recent flow samples, the largest first.
@@ -61,7 +62,7 @@ type CircuitReading struct {
 // isCurrent reports whether the load was measured recently. That depends on how often the source
 // reports, and a source that averages over a long period reports that rarely.
 func (c *CircuitReading) isCurrent(now time.Time) bool {
-	return now.Sub(c.Load.At) <= policy.LoadFreshness+max(c.Load.Over, c.interval)
+	return now.Sub(c.Load.At) <= record.LoadFreshness+max(c.Load.Over, c.interval)
 }
 
 // IsFull reports whether a recent measurement shows that the circuit is full.
@@ -269,7 +270,7 @@ func (r *incidentRecord) recordLoad(reading *CircuitReading, wasFull bool, now t
 	if c.GetFull() {
 		from := reading.averagingStart()
 		// The time between two consecutive measurements of a full circuit counts too.
-		if last := lastFullTime(c); wasFull && last.Before(from) && from.Sub(last) <= policy.LoadFreshness+reading.interval {
+		if last := lastFullTime(c); wasFull && last.Before(from) && from.Sub(last) <= record.LoadFreshness+reading.interval {
 			from = last
 		}
 		r.addFullPeriod(from, reading.Load.At)

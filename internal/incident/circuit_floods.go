@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -33,7 +34,7 @@ func isFilledByFloods(floods []*pb.CircuitFlood, capacity float64) bool {
 	for _, f := range floods {
 		total += f.GetBitsPerSecond()
 	}
-	return total >= (1-policy.FullShare)*capacity
+	return total >= (1-record.FullShare)*capacity
 }
 
 // linkReportsToFullCircuits records, in the field Transits of each report, the full circuits that its
@@ -140,7 +141,7 @@ func floodsOfReports(reports []*SignalRecord) (out []*pb.CircuitFlood) {
 			}
 		}
 		delete(customers, "")
-		delete(customers, string(policy.UnassignedID))
+		delete(customers, string(record.UnassignedID))
 		bits, packets := TotalRate(group)
 		out = append(out, &pb.CircuitFlood{
 			Owner: k.owner, Vector: k.vector, BitsPerSecond: signature.Rate{Bits: bits, Packets: packets}.WireBits(), Reported: true,

@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -34,7 +35,7 @@ func (w *testLeader) reading(gigabits float64, over time.Duration, floods ...*pb
 		out.FloodsUnknown = "the leader has no flow store"
 	}
 	if gigabits >= 0 {
-		out.Load = policy.LinkLoad{Upstream: u.Name, Rate: flowspec.BytesPerSecond(gigabits * 1e9 / 8), At: w.now, Over: over}
+		out.Load = record.LinkLoad{Upstream: u.Name, Rate: flowspec.BytesPerSecond(gigabits * 1e9 / 8), At: w.now, Over: over}
 	}
 	return out
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -57,7 +58,7 @@ type Point struct{ Arrives, Through float64 }
 // Sum is the attack traffic of one 10-second step, either for one mitigation or for the unmitigated
 // attacks on one customer.
 type Sum struct {
-	Mitigation policy.MitigationID // 0 for unmitigated traffic
+	Mitigation record.MitigationID // 0 for unmitigated traffic
 	Customer   inventory.CustomerID
 	Point
 	// Estimated is true if the rate Through comes from flow samples.
@@ -215,13 +216,13 @@ func (m *longStepMean) point() Point {
 // curveKey identifies the curve of a mitigation. If mitigation is 0, it identifies the curve of the
 // customer's unmitigated attacks.
 type curveKey struct {
-	mitigation policy.MitigationID
+	mitigation record.MitigationID
 	customer   inventory.CustomerID
 }
 
 // curveKeyFor returns the curve key for mitigation id, which may be 0. If the mitigation exists,
 // its own customer replaces the given one.
-func curveKeyFor(s *policy.State, id policy.MitigationID, customer inventory.CustomerID) curveKey {
+func curveKeyFor(s *policy.State, id record.MitigationID, customer inventory.CustomerID) curveKey {
 	if m, ok := s.Mitigation(id); ok {
 		customer = m.Customer
 	}
@@ -321,7 +322,7 @@ const rateLimitTolerance = 2
 // allowedBitRate returns the rate, in bits per second, that m may pass without leaking. It is 0 for
 // a discard or a blackhole. For a byte rate limit, it is the limit times the number of enforcing
 // routers times rateLimitTolerance. For other actions it is infinite.
-func allowedBitRate(s *policy.State, m *policy.Mitigation) float64 {
+func allowedBitRate(s *policy.State, m *record.Mitigation) float64 {
 	switch m.Action.Kind {
 	case attack.Discard, attack.RTBH:
 		return 0
@@ -351,7 +352,7 @@ func (c *curveSet) latestCountedPoint(k curveKey) (p Point, leaks bool) {
 // each point. The argument last is how far to look back from now. A non-empty customer or a
 // non-zero mitigation restricts the result. Without either, Curve returns the total of all attacks,
 // in points of LongStep if the period is longer than Span.
-func (store *Store) Curve(customer inventory.CustomerID, mitigation policy.MitigationID, last time.Duration, now time.Time) (start time.Time, step time.Duration, out []Point) {
+func (store *Store) Curve(customer inventory.CustomerID, mitigation record.MitigationID, last time.Duration, now time.Time) (start time.Time, step time.Duration, out []Point) {
 	c := &store.curves
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -394,7 +395,7 @@ func (store *Store) Curve(customer inventory.CustomerID, mitigation policy.Mitig
 // HasEstimatedRatesSince reports whether, since the given time, any Through rate of the selected curves was
 // estimated from flow samples. The arguments customer and mitigation select curves as they do for
 // Curve.
-func (store *Store) HasEstimatedRatesSince(customer inventory.CustomerID, mitigation policy.MitigationID, since time.Time) bool {
+func (store *Store) HasEstimatedRatesSince(customer inventory.CustomerID, mitigation record.MitigationID, since time.Time) bool {
 	c := &store.curves
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -9,6 +9,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -38,7 +39,7 @@ func drillKey() Key { return Key{DrillID, DrillAttackID} }
 
 // addDrill starts a drill if sig, which has the drill flag, asks for one. The report has no prepared
 // rules, so an operator cannot start a real rule from it.
-func (store *Store) addDrill(sig *attack.Signal, v policy.Verdict, now time.Time) {
+func (store *Store) addDrill(sig *attack.Signal, v record.Verdict, now time.Time) {
 	startsDrill := sig.AttackID == DrillAttackID && sig.Kind != attack.SignalEnd && v.Reason.Code == reason.Drill
 	if !startsDrill {
 		return

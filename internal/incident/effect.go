@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -42,7 +43,7 @@ type Effect struct {
 	Unconfirmed           string
 	ForwardingStatus      bool
 	Stopped, Leaks, Harms bool
-	StoppedBy, HarmedBy   policy.MitigationID
+	StoppedBy, HarmedBy   record.MitigationID
 	// Overblocks is true if routers drop far more traffic than the rules match in the samples.
 	Overblocks bool
 	// Paused is true if the last few seconds contain no samples of the attack.
@@ -174,7 +175,7 @@ func (e *Effect) DescribeHarm() string {
 type Effects struct {
 	// Attacks holds the estimate for each report. Reports with the same targets share one Effect.
 	Attacks     map[Key]*Effect
-	Mitigations map[policy.MitigationID]*Effect
+	Mitigations map[record.MitigationID]*Effect
 	// Others is the placeholder for attacks and mitigations that are not in the two maps. It
 	// explains why they have no estimate.
 	Others *Effect
@@ -186,7 +187,7 @@ func (e Effects) OfAttack(k Key) *Effect { return e.effectOrPlaceholder(e.Attack
 
 // OfMitigation returns the estimate for a mitigation, or a placeholder if there is none. It never
 // returns nil.
-func (e Effects) OfMitigation(id policy.MitigationID) *Effect {
+func (e Effects) OfMitigation(id record.MitigationID) *Effect {
 	return e.effectOrPlaceholder(e.Mitigations[id])
 }
 
@@ -210,7 +211,7 @@ func (store *Store) Effects() Effects { return *store.effects.Load() }
 
 // UnreportedMitigations returns the mitigations that have active rules and an estimate, but belong
 // to none of the given attacks. The result is sorted by ID.
-func (store *Store) UnreportedMitigations(s *policy.State, attacks []Listed) (out []*policy.Mitigation) {
+func (store *Store) UnreportedMitigations(s *policy.State, attacks []Listed) (out []*record.Mitigation) {
 	estimated := maps.Clone(store.Effects().Mitigations)
 	for i := range attacks {
 		delete(estimated, attacks[i].Mitigation)
@@ -243,7 +244,7 @@ func largeAttackThresholdFor(capacity float64) float64 {
 
 // stoppingMitigation returns the active mitigation that stops attack a according to the estimate.
 // It returns 0 if there is none, or if the estimate predates the attack.
-func (e *Effect) stoppingMitigation(s *policy.State, a *SignalRecord) policy.MitigationID {
+func (e *Effect) stoppingMitigation(s *policy.State, a *SignalRecord) record.MitigationID {
 	stopsAttack := e.Stopped && e.At.After(a.First)
 	if m, ok := s.Mitigation(e.StoppedBy); ok && stopsAttack && hasActiveRules(m) {
 		return m.ID
@@ -266,7 +267,7 @@ func (out *Status) applyEstimate(s *policy.State, a *SignalRecord, e *Effect) {
 		out.Share = e.Passed
 		out.Estimated = true
 		out.Why = GetsThroughCode.Textf("M%d %s", m.ID, e.DescribeLeak())
-		if m.Awaits.Kind == policy.AskStep {
+		if m.Awaits.Kind == record.AskStep {
 			out.State = Awaiting
 		}
 	case e.IngressUnknown && (out.State == Held || out.State == Unproven):

@@ -9,6 +9,7 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestFollowerAdoptsLeadersIncidentGroup checks that a follower uses the group ID that the leader
@@ -41,7 +42,7 @@ func TestNewLeaderWaitsForHistoryBeforeAssigningIDs(t *testing.T) {
 	w.runFor(time.Minute)
 	saved := w.store.CollectUnsavedEntries(true)[0]
 	// A second member could hold the history, so the new, empty store has to wait for it.
-	if err := w.Put(&policy.PutMember{Member: policy.Member{Name: "n1"}}, &policy.PutMember{Member: policy.Member{Name: "n2"}}); err != nil {
+	if err := w.Put(&policy.PutMember{Member: record.Member{Name: "n1"}}, &policy.PutMember{Member: record.Member{Name: "n2"}}); err != nil {
 		t.Fatal(err)
 	}
 

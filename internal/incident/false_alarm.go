@@ -12,13 +12,14 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // UnrecordedFalseAlarms returns the incident's mitigations that were withdrawn as false alarms, but that
 // the incident does not list as false alarms yet.
-func UnrecordedFalseAlarms(s *policy.State, in *pb.Incident) []*policy.Mitigation {
-	var out []*policy.Mitigation
+func UnrecordedFalseAlarms(s *policy.State, in *pb.Incident) []*record.Mitigation {
+	var out []*record.Mitigation
 	for _, id := range in.GetMitigations() {
 		m, ok := s.Mitigation(parseMitigationID(id))
 		if !ok || !m.FalseAlarm || slices.Contains(in.GetFalseAlarms(), id) {
@@ -34,7 +35,7 @@ func UnrecordedFalseAlarms(s *policy.State, in *pb.Incident) []*policy.Mitigatio
 
 // AddFalseAlarm records m as a false alarm of the incident. If every attack then belongs to a false
 // alarm, it marks the incident as not an attack.
-func AddFalseAlarm(in *pb.Incident, attacks []*pb.AttackSummary, m *policy.Mitigation) {
+func AddFalseAlarm(in *pb.Incident, attacks []*pb.AttackSummary, m *record.Mitigation) {
 	in.FalseAlarms = appendUnique(in.GetFalseAlarms(), formatMitigationID(m.ID))
 	if !slices.ContainsFunc(attacks, func(s *pb.AttackSummary) bool {
 		return !intersects(s.GetAttack().GetMitigations(), in.GetFalseAlarms())

@@ -11,9 +11,9 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/incident"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestReportsOfSameTrafficAreCountedOnce checks that several reports of the same traffic are listed
@@ -128,7 +128,7 @@ func TestPartsOfOneAttackAreMerged(t *testing.T) {
 	if len(rows) != 1 || rows[0].Inbound != 3e9 {
 		t.Fatalf("MergedAttacks() = %+v, want one attack of 3 Gbit/s", rows)
 	}
-	if diff := cmp.Diff([]policy.MitigationID{1, 2}, rows[0].Mitigations); diff != "" {
+	if diff := cmp.Diff([]record.MitigationID{1, 2}, rows[0].Mitigations); diff != "" {
 		t.Errorf("mitigations (-want +got):\n%s", diff)
 	}
 }

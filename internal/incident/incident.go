@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -105,7 +106,7 @@ type incidentRecord struct {
 	sources    sourceSet
 	// loggedChanges maps each of the incident's mitigations to the index of its last change that
 	// was copied into the timeline.
-	loggedChanges map[policy.MitigationID]policy.Index
+	loggedChanges map[record.MitigationID]record.Index
 	// inheritedPage is the reason for paging that was saved before a restart or received from the
 	// leader. This node keeps paging for that reason until it has evidence of its own.
 	inheritedPage pb.IncidentNeed
@@ -164,7 +165,7 @@ func newIncidentRecord(in *pb.Incident) *incidentRecord {
 	r := &incidentRecord{
 		lastActive: in.GetEnded().AsTime(), timeline: in.GetTimeline(), restored: in.GetEnded() != nil,
 		chart: seriesFromChart(in.GetTraffic(), true), estimated: in.GetTraffic().GetEstimated(), sources: sourceSetFromProto(in.GetSources()),
-		byReport: map[Key]*attackRecord{}, loggedChanges: map[policy.MitigationID]policy.Index{}, series: map[string]*series{},
+		byReport: map[Key]*attackRecord{}, loggedChanges: map[record.MitigationID]record.Index{}, series: map[string]*series{},
 	}
 	for _, one := range in.GetSeries() {
 		r.series[one.GetName()] = new(seriesFromChart(one.GetChart(), true))

@@ -19,6 +19,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -38,7 +39,7 @@ func (w *testLeader) runFor(d time.Duration) {
 func (w *testLeader) addObservedReport(s attack.Signal, why reason.Reason, facts incident.Facts) {
 	s.Source = "d"
 	s.Targets = []netip.Prefix{netip.MustParsePrefix(victim)}
-	w.store.Add(w.State(), &s, policy.Verdict{Kind: policy.Observed, Reason: why}, w.now, facts)
+	w.store.Add(w.State(), &s, record.Verdict{Kind: record.Observed, Reason: why}, w.now, facts)
 }
 
 func onlyIncident(t *testing.T, store *incident.Store) *pb.Incident {
@@ -123,7 +124,7 @@ func TestDetectorExplanationDoesNotAffectState(t *testing.T) {
 		}
 		s := attack.Signal{
 			Source: "d", AttackID: "a", Kind: attack.SignalStart, Vector: attack.VectorDNSAmplification,
-			Targets: []netip.Prefix{netip.MustParsePrefix(victim)}, Explanation: policy.OmittedSignature + "7 at the scrubber",
+			Targets: []netip.Prefix{netip.MustParsePrefix(victim)}, Explanation: record.OmittedSignature + "7 at the scrubber",
 		}
 		verdicts, err := w.Node("n1").Report(t.Context(), "detector/d", []attack.Signal{s})
 		if err != nil || !strings.Contains(verdicts[0].Reason.Text, s.Explanation) {

@@ -7,18 +7,19 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
 // findManualMitigation returns an active or pending mitigation that an operator started against the
 // attack, or nil. The mitigation must cover all of the attack's targets. It must also cover
 // the attack's prepared rules, match all packets, or have the attack's vector and match its traffic.
-func (a *SignalRecord) findManualMitigation(s *policy.State) *policy.Mitigation {
+func (a *SignalRecord) findManualMitigation(s *policy.State) *record.Mitigation {
 	targets := a.allTargets()
 	if len(targets) == 0 {
 		return nil
 	}
-	coversAttack := func(m *policy.Mitigation) bool {
+	coversAttack := func(m *record.Mitigation) bool {
 		if m.Policy != "" {
 			return false
 		}
@@ -54,7 +55,7 @@ func (a *SignalRecord) findManualMitigation(s *policy.State) *policy.Mitigation 
 // An operator who responds to an attack may know more than its detector, so a rule that is newer
 // than the report may have further conditions. An older rule was written for other traffic, and
 // counts only if it matches all packets that fit the description.
-func (a *SignalRecord) isMatchedBy(m *policy.Mitigation) bool {
+func (a *SignalRecord) isMatchedBy(m *record.Mitigation) bool {
 	isResponse := !m.Created.Before(a.First)
 	described := a.describedTraffic()
 	for _, traffic := range described {

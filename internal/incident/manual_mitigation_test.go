@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestManualRuleCountsOnlyForTrafficThatItMatches checks which rules count as the mitigation of a
@@ -51,7 +51,7 @@ func TestManualRuleCountsOnlyForTrafficThatItMatches(t *testing.T) {
 				a.Matches = append(a.Matches, m.String())
 			}
 			for age, want := range map[time.Duration]bool{-time.Minute: tt.older, time.Minute: tt.newer} {
-				m := &policy.Mitigation{Created: reported.Add(age), Variants: []flowspec.Match{parse(tt.rule)}}
+				m := &record.Mitigation{Created: reported.Add(age), Variants: []flowspec.Match{parse(tt.rule)}}
 				if got := a.isMatchedBy(m); got != want {
 					t.Errorf("rule %q, started %s after the report of %q: matches = %t, want %t", tt.rule, age, a.Matches, got, want)
 				}

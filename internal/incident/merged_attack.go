@@ -7,6 +7,7 @@ import (
 
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -15,7 +16,7 @@ import (
 // most urgent report, and forms one row in a list of attacks.
 type MergedAttack struct {
 	Listed
-	Mitigations []policy.MitigationID
+	Mitigations []record.MitigationID
 	Detectors   []string
 	// Prepared is the report that contains prepared rules, which an operator can start: the
 	// detector's proposal or, in observe mode, its signatures. It is nil if there is none.
@@ -151,7 +152,7 @@ func statesByUrgency() []State { return []State{Open, Awaiting, Unproven, Held, 
 // no mitigation yet.
 func (l *Listed) hasStartableRules(s *policy.State) bool {
 	m, known := s.Mitigation(l.Mitigation)
-	mitigated := known && m.Phase != policy.Over
+	mitigated := known && m.Phase != record.Over
 	protected := l.Link.IsValid() || l.TargetsInfrastructure() || l.Customer == ""
 	hasRules := l.Proposal != nil || len(l.Signatures) > 0
 	excepted := l.Why.Code == reason.Excepted
@@ -166,7 +167,7 @@ func (a *SignalRecord) TargetsInfrastructure() bool {
 }
 
 // TargetsUnassignedSpace reports whether the attack targets unassigned addresses of the network's aggregates.
-func (a *SignalRecord) TargetsUnassignedSpace() bool { return a.Customer == policy.UnassignedID }
+func (a *SignalRecord) TargetsUnassignedSpace() bool { return a.Customer == record.UnassignedID }
 
 // IsObservedAttackOnProtectedSpace reports whether a detector in observe mode is sure of an attack on a link or
 // on infrastructure. These addresses get no rule in any mode, so such an attack needs an operator
@@ -177,4 +178,4 @@ func (a *SignalRecord) IsObservedAttackOnProtectedSpace() bool {
 }
 
 // UnassignedID is the customer ID that the API reports for attacks on unassigned space.
-const UnassignedID = string(policy.UnassignedID)
+const UnassignedID = string(record.UnassignedID)

@@ -9,18 +9,19 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // Lacking maps each mitigation to the routers that lack its rules, and to the time since which they
 // have lacked them. The time is zero if unknown.
-type Lacking map[policy.MitigationID]map[string]time.Time
+type Lacking map[record.MitigationID]map[string]time.Time
 
 // AnyMitigation is a special key in a Lacking map. While no router has a BGP session, the entry for
 // this key lists all routers.
-const AnyMitigation policy.MitigationID = 0
+const AnyMitigation record.MitigationID = 0
 
 // Add records that a router has lacked the rules of a mitigation since the given time.
-func (l Lacking) Add(id policy.MitigationID, router string, since time.Time) {
+func (l Lacking) Add(id record.MitigationID, router string, since time.Time) {
 	if l[id] == nil {
 		l[id] = map[string]time.Time{}
 	}
@@ -50,7 +51,7 @@ func (store *Store) SetMissingRules(found Lacking, now time.Time) {
 
 // RoutersLackingRules returns the sorted names of the routers that have lacked a mitigation's rules for
 // longer than a BGP session needs to reconnect.
-func (store *Store) RoutersLackingRules(id policy.MitigationID) (names []string) {
+func (store *Store) RoutersLackingRules(id record.MitigationID) (names []string) {
 	last := store.missingRules.Load()
 	for name, since := range last.Lacking[id] {
 		if last.at.Sub(since) >= reconnectGrace {
@@ -63,7 +64,7 @@ func (store *Store) RoutersLackingRules(id policy.MitigationID) (names []string)
 
 // formatRoutersLackingRules lists the routers that lack the rules of m. It includes those outside the
 // scope of m only if the estimate e shows that the attack enters, or may enter, at such a router.
-func (store *Store) formatRoutersLackingRules(s *policy.State, m *policy.Mitigation, e *Effect) string {
+func (store *Store) formatRoutersLackingRules(s *policy.State, m *record.Mitigation, e *Effect) string {
 	names := store.RoutersLackingRules(m.ID)
 	if e.Bypassed || e.IngressUnknown {
 		for _, router := range RoutersOutsideScope(s, m) {
@@ -78,7 +79,7 @@ func (store *Store) formatRoutersLackingRules(s *policy.State, m *policy.Mitigat
 
 // RoutersOutsideScope returns the network's routers to which the rules of m are not sent, such as
 // those of another group or address family.
-func RoutersOutsideScope(s *policy.State, m *policy.Mitigation) (outside []*inventory.Router) {
+func RoutersOutsideScope(s *policy.State, m *record.Mitigation) (outside []*inventory.Router) {
 	if m.Action.Upstreams != "" {
 		return nil // The provider discards the traffic before it reaches any router.
 	}

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -93,12 +94,12 @@ func (h *mitigationHistory) trafficProto() *pb.GetTrafficResponse {
 
 type mitigationHistories struct {
 	mu   sync.Mutex // guards byID and each history in it
-	byID map[policy.MitigationID]*mitigationHistory
+	byID map[record.MitigationID]*mitigationHistory
 }
 
 // getOrCreate returns the history of m, which it creates if necessary. It returns nil if
 // maxHistories is reached. The caller must hold hs.mu.
-func (hs *mitigationHistories) getOrCreate(m *policy.Mitigation, step int64) *mitigationHistory {
+func (hs *mitigationHistories) getOrCreate(m *record.Mitigation, step int64) *mitigationHistory {
 	h := hs.byID[m.ID]
 	if h == nil && len(hs.byID) >= maxHistories {
 		return nil
@@ -118,7 +119,7 @@ func (hs *mitigationHistories) getOrCreate(m *policy.Mitigation, step int64) *mi
 func (hs *mitigationHistories) recordReportedPeak(s *policy.State, a *SignalRecord) {
 	m, ok := s.Mitigation(a.Verdict.Mitigation)
 	noRate := a.Peak <= 0 && a.Packets <= 0
-	if !ok || m.Phase == policy.Over || noRate {
+	if !ok || m.Phase == record.Over || noRate {
 		return
 	}
 	hs.mu.Lock()
@@ -132,7 +133,7 @@ func (hs *mitigationHistories) recordReportedPeak(s *policy.State, a *SignalReco
 // so that it equals the attack's peak. The steps of a history see only some of the estimates.
 func (store *Store) RecordEstimatedPeak(s *policy.State, v *Victim, e *Effect) {
 	if len(v.Rows) == 1 && len(v.Mitigations) == 1 {
-		store.histories.recordReportedPeak(s, &SignalRecord{Verdict: policy.Verdict{Mitigation: v.Mitigations[0]}, Peak: e.Bits, Packets: e.Packets, Last: e.At})
+		store.histories.recordReportedPeak(s, &SignalRecord{Verdict: record.Verdict{Mitigation: v.Mitigations[0]}, Peak: e.Bits, Packets: e.Packets, Last: e.At})
 	}
 }
 
@@ -141,12 +142,12 @@ func (store *Store) RecordEstimatedPeak(s *policy.State, v *Victim, e *Effect) {
 func (hs *mitigationHistories) recordStep(s *policy.State, step int64, sums []Sum, effects Effects) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
-	maps.DeleteFunc(hs.byID, func(id policy.MitigationID, h *mitigationHistory) bool {
+	maps.DeleteFunc(hs.byID, func(id record.MitigationID, h *mitigationHistory) bool {
 		if h.dirty || step-h.lastStep <= maxClockSkewSteps {
 			return false
 		}
 		m, ok := s.Mitigation(id)
-		return !ok || m.Phase == policy.Over
+		return !ok || m.Phase == record.Over
 	})
 	for _, sum := range sums {
 		m, ok := s.Mitigation(sum.Mitigation)
@@ -192,7 +193,7 @@ func (hs *mitigationHistories) loadSavedHistory(in *pb.MitigationHistory, now ti
 	if now.Sub(in.GetLast().AsTime()) > LongSpan || in.GetTraffic().GetSummary() == nil {
 		return
 	}
-	id := policy.MitigationID(in.GetMitigation())
+	id := record.MitigationID(in.GetMitigation())
 	saved := &mitigationHistory{
 		created: in.GetCreated().AsTime(), summary: proto.CloneOf(in.GetTraffic().GetSummary()), passedWeight: in.GetArrived(), matchedWeight: in.GetSampled(),
 		series: seriesFromChart(in.GetTraffic(), false), lastStep: stepAt(in.GetLast().AsTime()), steps: in.GetSteps(),
@@ -220,7 +221,7 @@ func (hs *mitigationHistories) loadSavedHistory(in *pb.MitigationHistory, now ti
 
 // History returns the chart and the traffic summary for the whole lifetime of a mitigation, or nil
 // if they are not in memory.
-func (store *Store) History(m *policy.Mitigation) *pb.GetTrafficResponse {
+func (store *Store) History(m *record.Mitigation) *pb.GetTrafficResponse {
 	store.histories.mu.Lock()
 	defer store.histories.mu.Unlock()
 	if h := store.histories.byID[m.ID]; h != nil && h.created.Equal(m.Created) {

@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -26,12 +27,12 @@ func leaderAfterLongAttack(t *testing.T) *testLeader {
 	w.report("a", "1", "dns_amplification", 42, attack.SignalUpdate, "203.0.113.10/32")
 	for i := range 300 {
 		w.report("a", "1", "dns_amplification", float64(2+8*(i/160)), attack.SignalUpdate, "203.0.113.10/32")
-		w.step(map[policy.MitigationID]float64{1: 0.02})
+		w.step(map[record.MitigationID]float64{1: 0.02})
 	}
 	return w
 }
 
-func (w *testLeader) mitigationHistory(store *incident.Store, id policy.MitigationID) *pb.GetTrafficResponse {
+func (w *testLeader) mitigationHistory(store *incident.Store, id record.MitigationID) *pb.GetTrafficResponse {
 	m, _ := w.State().Mitigation(id)
 	return store.History(m)
 }
@@ -76,7 +77,7 @@ func TestMitigationHistorySurvivesRestart(t *testing.T) {
 	if points[2].Arrives < 9e9 || points[3].Arrives != incident.Unknown {
 		t.Errorf("curve of a minute whose second half is after the stop = %v, want Arrives >= 9e9 at point 2 and Unknown at point 3", points)
 	}
-	if after.History(&policy.Mitigation{ID: 1, Created: w.now}) != nil {
+	if after.History(&record.Mitigation{ID: 1, Created: w.now}) != nil {
 		t.Error("History() of a later mitigation that reuses ID 1 is not nil, want nil")
 	}
 }
@@ -91,7 +92,7 @@ func TestMatchedShareIsWeightedAndSurvivesRestart(t *testing.T) {
 	for _, step := range [][2]float64{{9e9, 1}, {5e9, incident.Unknown}, {1e9, 0.5}} {
 		e := incident.UnknownEffect("")
 		e.Bits, e.Matched = step[0], step[1]
-		w.store.PublishEffects(incident.Effects{Mitigations: map[policy.MitigationID]*incident.Effect{1: e}})
+		w.store.PublishEffects(incident.Effects{Mitigations: map[record.MitigationID]*incident.Effect{1: e}})
 		w.step(nil)
 	}
 	if s := w.mitigationHistory(w.restartedStore(), 1).GetSummary(); math.Abs(s.GetMatchedShare()-0.95) > 1e-9 {
@@ -125,7 +126,7 @@ func TestLargeAttackInObserveModeCountsAsAffectingCustomer(t *testing.T) {
 			t.Fatal(err)
 		}
 		s := attack.Signal{Source: "a", AttackID: "1", Kind: attack.SignalStart, Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.10/32")}, BitsPerSecond: row.bits}
-		w.store.Add(w.State(), &s, policy.Verdict{Kind: policy.Observed, Reason: reason.Reason{Code: row.why}}, w.now, incident.Facts{})
+		w.store.Add(w.State(), &s, record.Verdict{Kind: record.Observed, Reason: reason.Reason{Code: row.why}}, w.now, incident.Facts{})
 		if got := w.store.List(w.State(), "", w.now)[0]; got.State != incident.Observed || got.Hit != row.want {
 			t.Errorf("%s: State = %d, Hit = %v; want %d (Observed), %v", row.name, got.State, got.Hit, incident.Observed, row.want)
 		}
@@ -141,7 +142,7 @@ func TestPartlyUnknownCountersLeaveAttackUnproven(t *testing.T) {
 	w.report("a", "1", "dns_amplification", 2, attack.SignalStart, "203.0.113.10/32")
 	count := incident.Count{Met: 1e9, Passed: 1e6}.Add(incident.Count{Passed: incident.Unknown})
 	w.now = w.now.Add(incident.Step)
-	w.store.RecordStep(w.State(), map[policy.MitigationID]incident.Count{1: count}, w.now)
+	w.store.RecordStep(w.State(), map[record.MitigationID]incident.Count{1: count}, w.now)
 	if got := w.store.List(w.State(), "", w.now)[0]; got.State != incident.Unproven || got.Share != incident.Unknown {
 		t.Errorf("status = %+v, want State Unproven and Share Unknown", got.Status)
 	}
@@ -167,7 +168,7 @@ func TestSmallAttacksInObserveModeAreSummedPerCustomer(t *testing.T) {
 		w, e, effects := newTestLeader(t), incident.UnknownEffect(""), map[incident.Key]*incident.Effect{}
 		for i, id := range []string{"1", "2"} {
 			s := attack.Signal{Source: row.sources[i], AttackID: id, Targets: []netip.Prefix{netip.MustParsePrefix(row.blocks[i] + "." + id + "/32")}, BitsPerSecond: 600e6}
-			w.store.Add(w.State(), &s, policy.Verdict{Kind: policy.Observed, Reason: reason.Reason{Code: reason.PolicyObserves}}, w.now, incident.Facts{})
+			w.store.Add(w.State(), &s, record.Verdict{Kind: record.Observed, Reason: reason.Reason{Code: reason.PolicyObserves}}, w.now, incident.Facts{})
 			effects[incident.Key{Source: s.Source, ID: id}] = e
 		}
 		if e.Bits = row.estimate; e.Bits > 0 {
@@ -198,7 +199,7 @@ func TestEstimatedLeakOverridesRouterCounters(t *testing.T) {
 		e.At, e.Bits, e.Passed, e.PassedBits, e.Leaks, e.Stopped, e.StoppedBy = w.now.Add(time.Second), 10e9, row.passed, 10e9*row.passed, row.estimated, !row.estimated, 1
 		w.store.PublishEffects(incident.Effects{Attacks: map[incident.Key]*incident.Effect{{Source: "a", ID: "1"}: e}})
 		follower := incident.New(incident.Config{})
-		follower.Apply(w.State(), w.step(map[policy.MitigationID]float64{1: 0}))
+		follower.Apply(w.State(), w.step(map[record.MitigationID]float64{1: 0}))
 		got, points := follower.List(w.State(), "", w.now)[0], formatCurve(follower, "", 1, incident.Step, w.now)
 		if got.State != row.want || got.Estimated != row.estimated || got.Inbound != 10e9 || points[0] != row.curve {
 			t.Errorf("estimated passed share %v: state = %s, status = %+v, curve = %v; want %s, Estimated %t, Inbound 10e9 and curve %s",

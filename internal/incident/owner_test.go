@@ -9,6 +9,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -39,7 +40,7 @@ func TestObservedIncidentIsAssignedToOwnerOfTarget(t *testing.T) {
 			t.Fatal(err)
 		}
 		signal := &attack.Signal{Source: "d", AttackID: "a", Drill: true, Targets: prefixes(target)}
-		w.store.Add(w.State(), signal, policy.Verdict{Kind: policy.Observed}, w.now, incident.Facts{ObserveMode: true})
+		w.store.Add(w.State(), signal, record.Verdict{Kind: record.Observed}, w.now, incident.Facts{ObserveMode: true})
 		w.runFor(incident.Step)
 		in := onlyIncident(t, w.store)
 		needed := in.GetNeed() != pb.IncidentNeed_INCIDENT_NEED_UNSPECIFIED

@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -134,7 +135,7 @@ func (a *SignalRecord) preparedMatches() []flowspec.Match {
 
 // preparedRulesCoveredBy reports whether m matches nearly all packets that the report's prepared
 // rules match.
-func (a *SignalRecord) preparedRulesCoveredBy(m *policy.Mitigation) bool {
+func (a *SignalRecord) preparedRulesCoveredBy(m *record.Mitigation) bool {
 	matches := a.preparedMatches()
 	return len(matches) > 0 && attack.NearlyCovers(m.Variants, matches)
 }

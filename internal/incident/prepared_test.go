@@ -8,9 +8,9 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/incident"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestPreparedRulesIncludeUnlistedTargets checks that prepared rules cover all targets, including
@@ -45,7 +45,7 @@ func TestPreparedRulesIncludeUnlistedTargets(t *testing.T) {
 	for _, started := range [][]netip.Prefix{targets[:incident.MaxTargets], targets} {
 		request := &decide.StartRequest{Targets: started, Match: udp, Action: prepared.Action}
 		out, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: request})
-		if err != nil || out.Decision.Verdict.Kind != policy.Mitigated {
+		if err != nil || out.Decision.Verdict.Kind != record.Mitigated {
 			t.Fatalf("starting a mitigation of %d targets: error %v, verdict %+v; want no error and Mitigated", len(started), err, out.Decision.Verdict)
 		}
 		if answered, want := listed().Prepared == nil, len(started) == len(targets); answered != want {

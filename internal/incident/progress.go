@@ -11,10 +11,10 @@ import (
 
 	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/traffic/impact"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -72,7 +72,7 @@ func (t *tickPass) mostUrgentAttack(r *incidentRecord, a *incidentActivity) *Mer
 	}
 	for _, id := range slices.Sorted(maps.Keys(r.loggedChanges)) {
 		e := t.effects.Mitigations[id]
-		unreported := slices.ContainsFunc(a.mitigations, func(m *policy.Mitigation) bool { return m.ID == id })
+		unreported := slices.ContainsFunc(a.mitigations, func(m *record.Mitigation) bool { return m.ID == id })
 		matters := false
 		if e != nil {
 			causesHarm := e.Harms && e.HarmedBy == id

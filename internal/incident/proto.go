@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -231,8 +232,8 @@ func SignalRecordFrom(r *pb.ReportedAttack) (*SignalRecord, error) {
 			NeedsPerson: in.GetNeedsPerson(), OutrunsRules: r.GetOutrunsRules(), Refined: r.GetRefined(),
 			Contradiction: in.GetContradiction(), MeasuredCapacity: in.GetMeasuredCapacityBitsPerSecond(),
 		},
-		Verdict: policy.Verdict{
-			Kind: policy.VerdictKind(r.GetVerdict()), Reason: reason.Reason{Code: reason.Code(in.GetWhyCode()), Text: in.GetWhy()},
+		Verdict: record.Verdict{
+			Kind: record.VerdictKind(r.GetVerdict()), Reason: reason.Reason{Code: reason.Code(in.GetWhyCode()), Text: in.GetWhy()},
 			Mitigation: parseMitigationID(in.GetMitigation()), Omitted: r.GetOmittedSignatures(),
 		},
 	}
@@ -296,7 +297,7 @@ func formatPrefixes(prefixes []netip.Prefix) []string {
 }
 
 // formatMitigationID formats an ID such as "M7". It returns "" for 0.
-func formatMitigationID(id policy.MitigationID) string {
+func formatMitigationID(id record.MitigationID) string {
 	if id == 0 {
 		return ""
 	}
@@ -304,8 +305,8 @@ func formatMitigationID(id policy.MitigationID) string {
 }
 
 // parseMitigationID is the inverse of formatMitigationID.
-func parseMitigationID(text string) policy.MitigationID {
+func parseMitigationID(text string) record.MitigationID {
 	// Empty or invalid text yields 0.
 	id, _ := strconv.ParseUint(strings.TrimPrefix(text, "M"), 10, 64)
-	return policy.MitigationID(id)
+	return record.MitigationID(id)
 }

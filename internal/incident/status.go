@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // State describes whether an attack is being mitigated.
@@ -51,7 +52,7 @@ const (
 type Status struct {
 	State State
 	// Mitigation is the mitigation that stops the attack or is meant to. It is 0 if there is none.
-	Mitigation policy.MitigationID
+	Mitigation record.MitigationID
 	Why        reason.Reason
 	// Share is the share of the attack that gets through, or Unknown.
 	Share float64
@@ -164,7 +165,7 @@ func (store *Store) addRuleStatus(s *policy.State, out *Status) {
 
 // placeholderAttack returns a MergedAttack without reports that stands in for the given mitigation.
 // It lets a status be derived for a mitigation whose attack no detector reports. The ID may be 0.
-func (store *Store) placeholderAttack(s *policy.State, customer string, id policy.MitigationID) MergedAttack {
+func (store *Store) placeholderAttack(s *policy.State, customer string, id record.MitigationID) MergedAttack {
 	e := store.Effects().OfMitigation(id)
 	report := &SignalRecord{Customer: inventory.CustomerID(customer)}
 	status := Status{State: Unproven, Mitigation: id, Effect: e, Why: UnprovenCode.Textf("rules are announced, and no detector reports an attack")}
@@ -218,7 +219,7 @@ func (store *Store) statusFromCounters(s *policy.State, a *SignalRecord) Status 
 	if leaks {
 		out.State = Open
 		out.Why.Code = GetsThroughCode
-		if m, ok := s.Mitigation(out.Mitigation); ok && m.Awaits.Kind == policy.AskStep {
+		if m, ok := s.Mitigation(out.Mitigation); ok && m.Awaits.Kind == record.AskStep {
 			out.State = Awaiting
 		}
 	}
@@ -228,7 +229,7 @@ func (store *Store) statusFromCounters(s *policy.State, a *SignalRecord) Status 
 // upstreamState returns the state of an attack that m asks upstream providers to discard. Providers
 // do not report what they discard, so the state depends on whether the attack is still being
 // reported.
-func (a *SignalRecord) upstreamState(s *policy.State, m *policy.Mitigation) (State, reason.Reason) {
+func (a *SignalRecord) upstreamState(s *policy.State, m *record.Mitigation) (State, reason.Reason) {
 	names := reason.List(m.Action.Upstream(), strings.Clone)
 	partialProvider := ""
 	for _, service := range m.Action.Upstream() {
@@ -269,7 +270,7 @@ func (a *SignalRecord) isDiscardedUpstream(s *policy.State) bool {
 // hasActiveRules reports whether m currently announces rules. A mitigation in an announced phase
 // has no rules while it is suspended, or while they are lifted to probe whether the attack
 // continues.
-func hasActiveRules(m *policy.Mitigation) bool { return m.Announced() && m.Step >= 0 && !m.Suspended() }
+func hasActiveRules(m *record.Mitigation) bool { return m.Announced() && m.Step >= 0 && !m.Suspended() }
 
 // Percent formats a share as a percentage. It returns "nothing" if the share is zero or negative.
 func Percent(share float64) string {
@@ -282,13 +283,13 @@ func Percent(share float64) string {
 // findMitigation returns the mitigation for the attack. It prefers the one that the attack's
 // signals started. If that one is missing or has ended, it returns a matching manual mitigation, or
 // failing that, the ended one.
-func (a *SignalRecord) findMitigation(s *policy.State) (*policy.Mitigation, bool) {
+func (a *SignalRecord) findMitigation(s *policy.State) (*record.Mitigation, bool) {
 	id := a.Verdict.Mitigation
 	if now, ok := s.Attack(a.Source, a.ID); ok && now.Mitigation != 0 {
 		id = now.Mitigation // Another mitigation may have replaced the one in the verdict.
 	}
 	m, ok := s.Mitigation(id)
-	if ok && m.Phase != policy.Over {
+	if ok && m.Phase != record.Over {
 		return m, true
 	}
 	if by := a.findManualMitigation(s); by != nil {
@@ -309,14 +310,14 @@ func (a *SignalRecord) statusFromPolicyState(s *policy.State) Status {
 	}
 	id := m.ID
 	switch {
-	case m.Phase == policy.Pending:
+	case m.Phase == record.Pending:
 		return Status{State: Awaiting, Mitigation: id, Why: m.Awaits.Why.Code.Textf("M%d awaits approval: %s", id, m.Awaits.Why.Text), Share: 1}
 	case m.Announced() && m.Suspended():
 		return Status{State: Open, Mitigation: id, Why: m.Diversion.Standby.Code.Textf("M%d is %s", id, m.FallbackText()), Share: 1}
-	case m.Phase != policy.Over && !hasActiveRules(m):
+	case m.Phase != record.Over && !hasActiveRules(m):
 		why := reason.Probe.Textf("M%d is lifted for a probe until %s", id, m.Hold.Until.UTC().Format(time.RFC3339))
 		return Status{State: Observed, Mitigation: id, Why: why, Share: 1}
-	case m.Phase != policy.Over:
+	case m.Phase != record.Over:
 		why := UnprovenCode.Textf("M%d is announced, and router counters do not prove its effect", id)
 		return Status{State: Unproven, Mitigation: id, Why: why, Share: Unknown}
 	}
@@ -327,12 +328,12 @@ func (a *SignalRecord) statusFromPolicyState(s *policy.State) Status {
 	out := Status{State: Observed, Share: 1, Why: reason.Reason{Code: reason.MitigationOver, Text: fmt.Sprintf("M%d ended (%s) but the "+
 		"attack continues", id, m.End)}}
 	switch m.End {
-	case policy.EndExpired:
+	case record.EndExpired:
 		out.State = Open
 		if a.Last.Before(m.EndedAt.Add(-ReportValidity)) {
 			out.State = Gone
 		}
-	case policy.EndNothingLeft, policy.EndNotApproved:
+	case record.EndNothingLeft, record.EndNotApproved:
 		out.State = Open
 	default: // The mitigation was ended deliberately, so the attack stays Observed.
 	}
@@ -344,7 +345,7 @@ func (a *SignalRecord) statusFromPolicyState(s *policy.State) Status {
 func (a *SignalRecord) unmitigatedStatus() Status {
 	out := Status{State: Open, Why: a.Verdict.Reason, Share: 1}
 	switch a.Verdict.Kind {
-	case policy.Refused, policy.Retry, policy.Observed:
+	case record.Refused, record.Retry, record.Observed:
 	default:
 		out.State = Observed
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // Count holds the rates that routers count at a mitigation's rules, in bits per second. The field
@@ -36,7 +37,7 @@ func (c Count) Add(o Count) Count {
 
 // RouterCounts returns the rates that routers counted at a mitigation's rules in the last step.
 // Counts are stored only while this node is the leader.
-func (store *Store) RouterCounts(id policy.MitigationID) Count {
+func (store *Store) RouterCounts(id record.MitigationID) Count {
 	if counts := store.counts.Load(); counts != nil {
 		return (*counts)[id]
 	}
@@ -45,7 +46,7 @@ func (store *Store) RouterCounts(id policy.MitigationID) Count {
 
 // RecordStep records the traffic of the step that has just ended, and returns the full update to send to
 // the followers. The leader calls it once per step.
-func (store *Store) RecordStep(s *policy.State, counts map[policy.MitigationID]Count, now time.Time) Update {
+func (store *Store) RecordStep(s *policy.State, counts map[record.MitigationID]Count, now time.Time) Update {
 	defer store.edits.Add(1)
 	store.DropReportsAfterLeaderlessPeriod(s, now)
 	store.counts.Store(&counts)
@@ -79,7 +80,7 @@ type inboundTraffic struct {
 
 // computeStepTraffic returns the traffic of one step for each mitigation and for each customer's
 // unmitigated attacks. It combines flow estimates, detector reports and router counters.
-func computeStepTraffic(s *policy.State, attacks []*SignalRecord, counts map[policy.MitigationID]Count, effects Effects, unreached unreachedSnapshot, now time.Time) []Sum {
+func computeStepTraffic(s *policy.State, attacks []*SignalRecord, counts map[record.MitigationID]Count, effects Effects, unreached unreachedSnapshot, now time.Time) []Sum {
 	arrives := sumReportedTraffic(s, attacks, effects, now)
 	addUnreportedTraffic(s, arrives, attacks, effects)
 	for id, c := range counts {

@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -73,7 +74,7 @@ type SignalRecord struct {
 	// Link is the link that contains the target that determined Customer. It is invalid if that
 	// target is not in a link.
 	Link        netip.Prefix
-	Verdict     policy.Verdict
+	Verdict     record.Verdict
 	Explanation string // the detector's description
 	// ReportedEnded is true if the detector has ended the attack while an upstream provider was
 	// discarding it. That does not prove that the attack is over, because none of its traffic
@@ -154,7 +155,7 @@ type Store struct {
 	curves    curveSet
 	histories mitigationHistories
 	effects   atomic.Pointer[Effects]
-	counts    atomic.Pointer[map[policy.MitigationID]Count]
+	counts    atomic.Pointer[map[record.MitigationID]Count]
 
 	// edits is incremented after each change that may affect List, which invalidates the cached
 	// listings.
@@ -172,7 +173,7 @@ func New(cfg Config) *Store {
 	}
 	store := &Store{cfg: cfg, attacks: map[Key]*SignalRecord{}, changed: make(chan struct{}), changedNames: map[string]Identity{}}
 	store.curves.byKey = map[curveKey]*trafficCurve{}
-	store.histories.byID = map[policy.MitigationID]*mitigationHistory{}
+	store.histories.byID = map[record.MitigationID]*mitigationHistory{}
 	store.incidents.open = map[incidentKey]*incidentRecord{}
 	store.effects.Store(&Effects{Others: PendingEffect()})
 	store.missingRules.Store(&missingRulesSnapshot{})
@@ -182,7 +183,7 @@ func New(cfg Config) *Store {
 // Add records a signal that this node has evaluated as the leader, with its verdict. It ignores
 // malformed signals, and those with the drill flag unless they start a drill (see DrillAttackID).
 // Signals from a detector in observe mode are recorded, although they have the drill flag too.
-func (store *Store) Add(s *policy.State, sig *attack.Signal, v policy.Verdict, now time.Time, facts Facts) {
+func (store *Store) Add(s *policy.State, sig *attack.Signal, v record.Verdict, now time.Time, facts Facts) {
 	if sig.Drill && !facts.ObserveMode {
 		store.addDrill(sig, v, now)
 		return
@@ -217,7 +218,7 @@ func (store *Store) Add(s *policy.State, sig *attack.Signal, v policy.Verdict, n
 	if !wasNotEvaluated(v) {
 		a.storePreparedRules(sig)
 		store.histories.recordReportedPeak(s, a)
-		if v.Kind != policy.Mitigated && v.Kind != policy.Merged {
+		if v.Kind != record.Mitigated && v.Kind != record.Merged {
 			for _, m := range trafficOf(sig) {
 				a.Matches = append(a.Matches, m.String())
 			}
@@ -293,7 +294,7 @@ func (store *Store) countOtherUnlistedTargets(k Key) (n int) {
 
 // wasNotEvaluated reports whether a verdict carries no information about the attack, because the
 // signal was stale, reused a sequence number, or could not be processed.
-func wasNotEvaluated(v policy.Verdict) bool {
+func wasNotEvaluated(v record.Verdict) bool {
 	switch v.Reason.Code {
 	case reason.Stale, reason.SeqConflict, reason.Overload, reason.LeaderLost:
 		return true
@@ -347,7 +348,7 @@ func (store *Store) Changed() <-chan struct{} {
 }
 
 // findOwner returns the customer of the first target that belongs to one, and the link that
-// contains that target, if any. For unassigned space it returns policy.UnassignedID.
+// contains that target, if any. For unassigned space it returns record.UnassignedID.
 func findOwner(s *policy.State, targets []netip.Prefix) (inventory.CustomerID, netip.Prefix) {
 	for _, t := range targets {
 		l := s.Lookup(t.Addr())
@@ -365,7 +366,7 @@ func findOwner(s *policy.State, targets []netip.Prefix) (inventory.CustomerID, n
 		}
 	}
 	if s.TargetsUnassigned(targets) {
-		return policy.UnassignedID, netip.Prefix{}
+		return record.UnassignedID, netip.Prefix{}
 	}
 	return "", netip.Prefix{}
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -64,7 +65,7 @@ func newTestLeader(t *testing.T) *testLeader {
 			Validation: inventory.ValidationDisabled, Profile: "gobgp", MaxPrefix: 1000,
 		},
 	}}})
-	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
+	if err != nil || out.Decision.Verdict.Kind == record.Refused {
 		t.Fatalf("applying the inventory: error %v, decision %+v; want it accepted", err, out.Decision)
 	}
 	return w
@@ -76,7 +77,7 @@ func (w *testLeader) report(detector, id string, v attack.Vector, gigabits float
 	w.t.Helper()
 	w.seq++
 	s := attack.Signal{Source: detector, AttackID: id, Seq: w.seq, Kind: kind, Vector: v, Targets: []netip.Prefix{netip.MustParsePrefix(target)}, BitsPerSecond: gigabits * 1e9, Confidence: 1}
-	verdicts, err := w.Node("n1").Report(w.t.Context(), policy.Principal("detector/"+detector), []attack.Signal{s})
+	verdicts, err := w.Node("n1").Report(w.t.Context(), record.Principal("detector/"+detector), []attack.Signal{s})
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -86,9 +87,9 @@ func (w *testLeader) report(detector, id string, v attack.Vector, gigabits float
 // step advances the clock by one step (10 seconds), and returns the leader's update. For each
 // mitigation in passed, the routers count 2 Gbit/s of matching traffic and pass the given share of
 // it.
-func (w *testLeader) step(passed map[policy.MitigationID]float64) incident.Update {
+func (w *testLeader) step(passed map[record.MitigationID]float64) incident.Update {
 	w.now = w.now.Add(incident.Step)
-	counts := make(map[policy.MitigationID]incident.Count)
+	counts := make(map[record.MitigationID]incident.Count)
 	for id, share := range passed {
 		counts[id] = incident.Count{Met: 2e9, Passed: share * 2e9}
 	}
@@ -97,7 +98,7 @@ func (w *testLeader) step(passed map[policy.MitigationID]float64) incident.Updat
 
 // formatCurve returns the traffic curve for the given duration before now. Each point is formatted
 // as "arrives/through" in Gbit/s, and an unknown rate as "-".
-func formatCurve(b *incident.Store, customer inventory.CustomerID, id policy.MitigationID, last time.Duration, now time.Time) (out []string) {
+func formatCurve(b *incident.Store, customer inventory.CustomerID, id record.MitigationID, last time.Duration, now time.Time) (out []string) {
 	formatRate := func(rate float64) string {
 		if rate < 0 {
 			return "-"
@@ -137,12 +138,12 @@ func TestListIsCachedUntilItsInputsChange(t *testing.T) {
 	checkList(w.store, "a start", "40Gbps no_evidence")
 	checkList(follower, "no update")
 	sig := attack.Signal{Source: "a", AttackID: "1", Kind: attack.SignalUpdate, BitsPerSecond: 50e9}
-	w.store.Add(w.State(), &sig, policy.Verdict{Kind: policy.Merged, Mitigation: 1}, w.now, incident.Facts{})
+	w.store.Add(w.State(), &sig, record.Verdict{Kind: record.Merged, Mitigation: 1}, w.now, incident.Facts{})
 	checkList(w.store, "a report that changes no State", "50Gbps no_evidence")
-	follower.Apply(w.State(), w.step(map[policy.MitigationID]float64{1: 0}))
+	follower.Apply(w.State(), w.step(map[record.MitigationID]float64{1: 0}))
 	checkList(w.store, "a step", "50Gbps held")
 	checkList(follower, "an update from the leader", "50Gbps held")
-	w.store.SetUndeliveredMitigations(map[policy.MitigationID]incident.Unreached{1: {Since: w.now.Add(-time.Hour)}}, w.now)
+	w.store.SetUndeliveredMitigations(map[record.MitigationID]incident.Unreached{1: {Since: w.now.Add(-time.Hour)}}, w.now)
 	checkList(w.store, "SetUndeliveredMitigations", "50Gbps unreached")
 	if _, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: &decide.WithdrawRequest{ID: 1}}); err != nil {
 		t.Fatal(err)
@@ -167,20 +168,20 @@ func TestCurveReturnsTotalPerMitigationAndPerCustomerRates(t *testing.T) {
 	w.report("a", "2", "gre_flood", 2, start, "203.0.113.11/32")
 	w.report("a", "3", "gre_flood", 1, start, "198.51.100.1/32")
 	w.step(nil) // No router has reported counters yet.
-	w.step(map[policy.MitigationID]float64{1: 0.1})
+	w.step(map[record.MitigationID]float64{1: 0.1})
 	w.report("a", "1", "dns_amplification", 20, update, "203.0.113.10/32")
 	w.report("b", "x", "", 0, end, "203.0.113.10/32")
-	w.step(map[policy.MitigationID]float64{1: 0})
+	w.step(map[record.MitigationID]float64{1: 0})
 	w.report("a", "1", "", 0, end, "203.0.113.10/32")
 	w.report("a", "2", "", 0, end, "203.0.113.11/32")
-	w.step(map[policy.MitigationID]float64{1: 0}) // The routers still count packets of M1.
+	w.step(map[record.MitigationID]float64{1: 0}) // The routers still count packets of M1.
 	w.step(nil)
 	// Each point is "arrives/through" in Gbit/s. The first precedes the six steps above. In the
 	// fourth, for example, 40 + 2 + 1 arrive, and a tenth of the 40 passes with the unmitigated 3.
 	for _, row := range []struct {
 		name     string
 		customer inventory.CustomerID
-		id       policy.MitigationID
+		id       record.MitigationID
 		want     []string
 	}{
 		{"all traffic", "", 0, []string{"-/-", "0/0", "43/-", "43/7", "23/3", "3/1", "1/1"}},
@@ -209,7 +210,7 @@ func TestNewLeaderContinuesAttacksAndCurves(t *testing.T) {
 	const start, end = attack.SignalStart, attack.SignalEnd
 	w, follower := newTestLeader(t), incident.New(incident.Config{})
 	w.report("a", "1", "dns_amplification", 40, start, "203.0.113.10/32")
-	follower.Apply(w.State(), w.step(map[policy.MitigationID]float64{1: 0.1}))
+	follower.Apply(w.State(), w.step(map[record.MitigationID]float64{1: 0.1}))
 	w.report("a", "2", "gre_flood", 2, start, "203.0.113.11/32")
 	follower.Apply(w.State(), w.store.Changes(w.now))
 	ids := func() (out []string) {
@@ -227,7 +228,7 @@ func TestNewLeaderContinuesAttacksAndCurves(t *testing.T) {
 		t.Errorf("follower's attacks after one has ended = %v, want 1 attack", got)
 	}
 	w.store = follower // The follower becomes the leader.
-	w.step(map[policy.MitigationID]float64{1: 0.1})
+	w.step(map[record.MitigationID]float64{1: 0.1})
 	w.report("a", "1", "", 0, end, "203.0.113.10/32")
 	w.step(nil)
 	if diff := cmp.Diff([]string{"40/4", "40/4", "0/0"}, formatCurve(follower, "", 0, 30*time.Second, w.now)); diff != "" {
@@ -315,7 +316,7 @@ func TestStatusDependsOnShareOfAttackThatRoutersPass(t *testing.T) {
 				if share < 0 {
 					w.step(nil)
 				} else {
-					w.step(map[policy.MitigationID]float64{1: share})
+					w.step(map[record.MitigationID]float64{1: share})
 				}
 			}
 			got := w.store.Status(w.State(), w.store.Attacks(w.State(), w.now)[0])
@@ -346,7 +347,7 @@ func TestRateLimitAllowanceCountsReflectorClients(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 4 {
-			w.step(map[policy.MitigationID]float64{1: row.passed})
+			w.step(map[record.MitigationID]float64{1: row.passed})
 		}
 		if got := w.store.Status(w.State(), w.store.Attacks(w.State(), w.now)[0]); got.State != row.want {
 			t.Errorf("5 routers with a limit of 100 Mbps let %g Gbps through: state = %d (%s), want %d",
@@ -374,7 +375,7 @@ func TestManualMitigationIsLinkedToMatchingAttack(t *testing.T) {
 			w := newTestLeader(t)
 			w.report("a", "1", "gre_flood", 1, attack.SignalStart, "203.0.113.10/32")
 			request := &decide.StartRequest{Targets: []netip.Prefix{netip.MustParsePrefix(row.target)}, Vector: row.vector, Action: attack.Action{Kind: attack.Discard}, Lifetime: time.Hour}
-			if out, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: request}); err != nil || out.Decision.Verdict.Kind != policy.Mitigated {
+			if out, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: request}); err != nil || out.Decision.Verdict.Kind != record.Mitigated {
 				t.Fatalf("starting a mitigation: error %v, verdict %+v; want no error and Mitigated", err, out.Decision.Verdict)
 			}
 			if got := w.store.Status(w.State(), w.store.Attacks(w.State(), w.now)[0]); got.State != row.want {
@@ -418,15 +419,15 @@ func TestAttackCountsAsStoppedIfAllUpstreamsDiscardIt(t *testing.T) {
 			p := netip.MustParsePrefix("203.0.113.10/32")
 			if err := w.Put(
 				&policy.PutDocument{Document: &inventory.Upstream{Name: "transit-a"}}, &policy.PutDocument{Document: &inventory.Upstream{Name: "ix", Effect: inventory.EffectPartial}},
-				&policy.PutMitigation{Mitigation: &policy.Mitigation{
-					ID: 1, Origin: policy.FromOperator, Phase: policy.Active, Customer: "uni-a", Targets: []netip.Prefix{p}, Cut: policy.Cut{Pieces: []netip.Prefix{p}},
+				&policy.PutMitigation{Mitigation: &record.Mitigation{
+					ID: 1, Origin: record.FromOperator, Phase: record.Active, Customer: "uni-a", Targets: []netip.Prefix{p}, Cut: record.Cut{Pieces: []netip.Prefix{p}},
 					Rules:  []flowspec.Rule{{Match: flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Destination(p)}}}},
 					Action: attack.AskUpstream(row.asks...), Created: w.now, Lifetime: time.Hour, Expires: w.now.Add(3 * time.Hour),
 				}},
 			); err != nil {
 				t.Fatal(err)
 			}
-			change := func(f func(*policy.Mitigation)) {
+			change := func(f func(*record.Mitigation)) {
 				was, _ := w.State().Mitigation(1)
 				m := *was
 				f(&m)
@@ -438,11 +439,11 @@ func TestAttackCountsAsStoppedIfAllUpstreamsDiscardIt(t *testing.T) {
 			for _, event := range row.then {
 				switch event {
 				case approved:
-					change(func(m *policy.Mitigation) { m.ApprovedAt = w.now })
+					change(func(m *record.Mitigation) { m.ApprovedAt = w.now })
 				case probed:
-					change(func(m *policy.Mitigation) {
-						m.Origin, m.Step, m.StepSince, m.Rules = policy.FromPolicy, -1, w.now, nil
-						m.Hold = policy.Hold{For: 30 * time.Minute, Until: w.now.Add(5 * time.Minute)}
+					change(func(m *record.Mitigation) {
+						m.Origin, m.Step, m.StepSince, m.Rules = record.FromPolicy, -1, w.now, nil
+						m.Hold = record.Hold{For: 30 * time.Minute, Until: w.now.Add(5 * time.Minute)}
 					})
 				case silent:
 					w.step(nil)
@@ -477,14 +478,14 @@ func TestAttackCountsAsStoppedIfAllUpstreamsDiscardIt(t *testing.T) {
 func TestEvictionSparesReportsOfOtherDetectors(t *testing.T) {
 	t.Parallel()
 	b, s := incident.New(incident.Config{}), policy.NewState()
-	report := func(source string, n int, v policy.Verdict) {
+	report := func(source string, n int, v record.Verdict) {
 		for i := range n {
 			b.Add(s, &attack.Signal{Source: source, AttackID: fmt.Sprint(i), Kind: attack.SignalStart}, v, began, incident.Facts{})
 		}
 	}
-	report("a", 100, policy.Verdict{})
-	report("b", 5*incident.MaxAttacks, policy.Verdict{})
-	report("c", 10, policy.Verdict{Kind: policy.Retry, Reason: reason.Reason{Code: reason.Overload}})
+	report("a", 100, record.Verdict{})
+	report("b", 5*incident.MaxAttacks, record.Verdict{})
+	report("c", 10, record.Verdict{Kind: record.Retry, Reason: reason.Reason{Code: reason.Overload}})
 	got := make(map[string]int)
 	for _, a := range b.Attacks(s, began) {
 		got[a.Source]++
@@ -521,7 +522,7 @@ func TestUndeliveredRulesLeaveAttackUnmitigatedAfterGracePeriod(t *testing.T) {
 			}
 			var got, others []incident.State
 			for i, since := range row.since {
-				found := make(map[policy.MitigationID]incident.Unreached)
+				found := make(map[record.MitigationID]incident.Unreached)
 				at := w.now.Add(incident.Step)
 				if since >= 0 {
 					found[1] = incident.Unreached{Since: at.Add(-since), Why: down}
@@ -554,7 +555,7 @@ func TestUnevaluatedSignalDoesNotChangeReport(t *testing.T) {
 		w := newTestLeader(t)
 		w.report("a", "1", "gre_flood", 2, attack.SignalStart, "203.0.113.11/32")
 		for _, kind := range []attack.SignalKind{attack.SignalUpdate, attack.SignalEnd} {
-			v := policy.Verdict{Kind: policy.Observed, Reason: reason.Reason{Code: code}}
+			v := record.Verdict{Kind: record.Observed, Reason: reason.Reason{Code: code}}
 			w.store.Add(w.State(), &attack.Signal{Source: "a", AttackID: "1", Kind: kind, Vector: "gre_flood"}, v, w.now, incident.Facts{})
 			all := w.store.Attacks(w.State(), w.now)
 			if len(all) != 1 || all[0].Bits != 2e9 || w.store.Status(w.State(), all[0]).State != incident.Open {
@@ -568,10 +569,10 @@ func TestUnevaluatedSignalDoesNotChangeReport(t *testing.T) {
 // their mitigation IDs, and not in the order of their attack IDs or targets.
 func TestAttacksAreSortedByMitigationID(t *testing.T) {
 	w := newTestLeader(t)
-	var want, got []policy.MitigationID
+	var want, got []record.MitigationID
 	for i := range 20 {
 		w.report("d1", fmt.Sprint("a", 20-i), attack.VectorDNSAmplification, 1, attack.SignalStart, fmt.Sprintf("203.0.113.%d/32", 200-10*i))
-		want = append(want, policy.MitigationID(i+1))
+		want = append(want, record.MitigationID(i+1))
 	}
 	for _, a := range w.store.Attacks(w.State(), w.now) {
 		got = append(got, a.Verdict.Mitigation)
@@ -614,7 +615,7 @@ func TestAttackThatOutrunsItsRulesGetsThrough(t *testing.T) {
 	}
 	for outruns, want := range map[bool]reason.Code{false: incident.HeldCode, true: incident.GetsThroughCode} {
 		w.store.Add(w.State(), &s, verdicts[0], w.now, incident.FactsOf(&pb.Signal{OutrunsRules: outruns}))
-		w.step(map[policy.MitigationID]float64{1: 0})
+		w.step(map[record.MitigationID]float64{1: 0})
 		if got := w.store.Status(w.State(), w.store.Attacks(w.State(), w.now)[0]); got.Why.Code != want {
 			t.Errorf("outruns_rules = %t: Status() has reason %+v, want code %s", outruns, got.Why, want)
 		}
@@ -622,7 +623,7 @@ func TestAttackThatOutrunsItsRulesGetsThrough(t *testing.T) {
 	wider := &decide.StartRequest{Targets: s.Targets, Vector: "gre_flood", Action: attack.Action{Kind: attack.Discard}, Lifetime: time.Hour}
 	w.Advance(time.Minute)
 	out, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: wider})
-	if err != nil || out.Decision.Verdict.Kind != policy.Mitigated {
+	if err != nil || out.Decision.Verdict.Kind != record.Mitigated {
 		t.Fatalf("starting a mitigation: error %v, verdict %+v; want no error and Mitigated", err, out.Decision.Verdict)
 	}
 	w.store.Add(w.State(), &s, verdicts[0], w.now, incident.Facts{OutrunsRules: true})

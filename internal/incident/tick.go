@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/internal/traffic/impact"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -32,7 +33,7 @@ type incidentActivity struct {
 	// summary.
 	summaryCount int
 	// mitigations lists the mitigations that have no report.
-	mitigations []*policy.Mitigation
+	mitigations []*record.Mitigation
 	harm        *pb.Harm
 }
 
@@ -195,7 +196,7 @@ func (t *tickPass) getOrAddActivity(k incidentKey, began time.Time) *incidentAct
 // assignActivities fills t.active by assigning each current attack, harm finding and unreported
 // mitigation to an incident key.
 func (t *tickPass) assignActivities(rows []MergedAttack, harms []*pb.Harm) {
-	reported := map[policy.MitigationID]bool{}
+	reported := map[record.MitigationID]bool{}
 	mostUrgent := map[inventory.CustomerID]incidentKey{}
 	for i := range rows {
 		row := &rows[i]
@@ -233,7 +234,7 @@ func (t *tickPass) assignActivities(rows []MergedAttack, harms []*pb.Harm) {
 
 // assignMitigation assigns a mitigation that no current attack refers to. Depending on its origin
 // and age, it keeps an attack incident open, keeps a manual incident open, or is ignored.
-func (t *tickPass) assignMitigation(m *policy.Mitigation) {
+func (t *tickPass) assignMitigation(m *record.Mitigation) {
 	k := incidentKey{kind: kindAttack, customer: m.Customer}
 	if !t.open[k].hasMitigation(m.ID) {
 		k = t.findMarkedKey(k, func(r *incidentRecord) bool { return r.hasMitigation(m.ID) })
@@ -248,7 +249,7 @@ func (t *tickPass) assignMitigation(m *policy.Mitigation) {
 	case m.Policy != "":
 		// The mitigation is active but has no report, for example because reports are lost in a
 		// restart.
-		reportsLost := m.Phase == policy.Active && t.now.Before(m.Expires)
+		reportsLost := m.Phase == record.Active && t.now.Before(m.Expires)
 		e := t.effects.OfMitigation(m.ID)
 		needsAttention := e.Harms || e.Leaks
 		if reportsLost || (t.open[k].hasMitigation(m.ID) && needsAttention) {
@@ -261,7 +262,7 @@ func (t *tickPass) assignMitigation(m *policy.Mitigation) {
 	}
 }
 
-func (a *incidentActivity) addMitigation(m *policy.Mitigation) {
+func (a *incidentActivity) addMitigation(m *record.Mitigation) {
 	a.mitigations = append(a.mitigations, m)
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -69,7 +70,7 @@ func newAttackEvent(a *pb.Attack, at time.Time) *pb.IncidentEvent {
 }
 
 // hasMitigation reports whether a mitigation belongs to the incident. r may be nil.
-func (r *incidentRecord) hasMitigation(id policy.MitigationID) bool {
+func (r *incidentRecord) hasMitigation(id record.MitigationID) bool {
 	if r == nil {
 		return false
 	}
@@ -77,7 +78,7 @@ func (r *incidentRecord) hasMitigation(id policy.MitigationID) bool {
 	return known
 }
 
-func (r *incidentRecord) addMitigation(id policy.MitigationID) {
+func (r *incidentRecord) addMitigation(id record.MitigationID) {
 	if !r.hasMitigation(id) {
 		r.loggedChanges[id] = 0
 		r.overview.Mitigations = appendUnique(r.overview.GetMitigations(), formatMitigationID(id))
@@ -100,7 +101,7 @@ func (r *incidentRecord) logMitigations(s *policy.State) {
 	}
 }
 
-func (r *incidentRecord) logMitigation(m *policy.Mitigation) {
+func (r *incidentRecord) logMitigation(m *record.Mitigation) {
 	id := formatMitigationID(m.ID)
 	began := timestamppb.New(FirstReported(r.overview))
 	log := func(at time.Time, what, detail string) {
@@ -111,12 +112,12 @@ func (r *incidentRecord) logMitigation(m *policy.Mitigation) {
 	}
 	log(m.Created, createdEvent, m.Action.String()+": "+m.Reason.Text)
 	for _, e := range m.History {
-		routine := e.What == policy.EventMerged || e.What == policy.EventCauseOver || e.What == policy.EventHeld || e.What == policy.EventTold
+		routine := e.What == record.EventMerged || e.What == record.EventCauseOver || e.What == record.EventHeld || e.What == record.EventTold
 		if !routine && !e.At.Before(began.AsTime()) {
 			log(e.At, string(e.What), e.Text)
 		}
 	}
-	if m.Phase == policy.Over {
+	if m.Phase == record.Over {
 		log(m.EndedAt, fmt.Sprintf("ended (%s)", m.End), m.EndNote)
 	}
 	if hasActiveRules(m) && r.overview.GetMitigated() == nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -32,7 +33,7 @@ func (out *Status) applyTransitState(s *policy.State, a *SignalRecord, now time.
 		return
 	}
 	providers := strings.Join(m.OffloadedTo(), " and ")
-	settling := slices.ContainsFunc(m.Offloads, func(o policy.Offload) bool { return now.Before(o.Since.Add(policy.OffloadSettles)) })
+	settling := slices.ContainsFunc(m.Offloads, func(o record.Offload) bool { return now.Before(o.Since.Add(record.OffloadSettles)) })
 	switch {
 	case circuits == "" && providers == "":
 	case circuits == "":
@@ -48,7 +49,7 @@ func (out *Status) applyTransitState(s *policy.State, a *SignalRecord, now time.
 		out.State = Open
 		out.Why = TransitFullCode.Textf("it still fills the transit circuit from %s; M%d asks %s to filter it, so call the provider", circuits, m.ID, providers)
 	}
-	if out.State == Open && m.Awaits.Kind == policy.AskStep {
+	if out.State == Open && m.Awaits.Kind == record.AskStep {
 		out.State = Awaiting
 	}
 }

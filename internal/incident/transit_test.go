@@ -8,10 +8,10 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/incident"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -52,7 +52,7 @@ func TestLargeAttackOnFullTransitNeedsProviderFilter(t *testing.T) {
 }
 
 // TestIneffectiveProviderFilterAdvisesACall checks that the explanation advises calling the
-// provider if the circuit is still full policy.OffloadSettles after a filter was requested, even if
+// provider if the circuit is still full record.OffloadSettles after a filter was requested, even if
 // the detector reports only once.
 func TestIneffectiveProviderFilterAdvisesACall(t *testing.T) {
 	w := newTestLeader(t)
@@ -73,14 +73,14 @@ func TestIneffectiveProviderFilterAdvisesACall(t *testing.T) {
 	}})
 	w.report("flowmon", "a", attack.VectorDNSAmplification, 9, attack.SignalStart, "203.0.113.7/32")
 	write(&decide.OffloadRequest{
-		Reports: []policy.AttackReport{{ID: 1, At: w.now, Confidence: 1, Rate: 0.9 * capacity}},
-		Loads:   []policy.LinkLoad{{Upstream: "transit-a", Rate: capacity, At: w.now, Source: "flowmon"}},
+		Reports: []record.AttackReport{{ID: 1, At: w.now, Confidence: 1, Rate: 0.9 * capacity}},
+		Loads:   []record.LinkLoad{{Upstream: "transit-a", Rate: capacity, At: w.now, Source: "flowmon"}},
 	})
 	for _, want := range []string{"has just asked the provider", "so call the provider"} {
 		if got := w.attackWithTransitLoad(true).GetWhy(); !strings.Contains(got, want) {
 			t.Errorf("Why = %q, want it to contain %q", got, want)
 		}
-		w.runFor(policy.OffloadSettles)
+		w.runFor(record.OffloadSettles)
 	}
 }
 

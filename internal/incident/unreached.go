@@ -7,6 +7,7 @@ import (
 
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // reconnectGrace is how long routers may lack a mitigation's rules before that counts as a failure.
@@ -26,23 +27,23 @@ type Unreached struct {
 // is immutable.
 type unreachedSnapshot struct {
 	at   time.Time
-	byID map[policy.MitigationID]Unreached
+	byID map[record.MitigationID]Unreached
 }
 
 // isPersistent reports whether no router has received a mitigation for at least reconnectGrace, and
 // returns the explanation.
-func (u unreachedSnapshot) isPersistent(id policy.MitigationID) (why string, lasts bool) {
+func (u unreachedSnapshot) isPersistent(id record.MitigationID) (why string, lasts bool) {
 	one, found := u.byID[id]
 	return one.Why, found && u.at.Sub(one.Since) >= reconnectGrace
 }
 
 // AnnouncedMitigations returns the mitigations with active rules that belong to a reported attack,
 // or to a customer with a harm finding. Those of the largest attacks come first.
-func (store *Store) AnnouncedMitigations(s *policy.State, now time.Time) []*policy.Mitigation {
+func (store *Store) AnnouncedMitigations(s *policy.State, now time.Time) []*record.Mitigation {
 	type sized struct {
-		id   policy.MitigationID
+		id   record.MitigationID
 		bits float64
-		m    *policy.Mitigation
+		m    *record.Mitigation
 	}
 	var all []sized
 	for _, a := range store.Attacks(s, now) {
@@ -58,8 +59,8 @@ func (store *Store) AnnouncedMitigations(s *policy.State, now time.Time) []*poli
 		}
 	}
 	slices.SortFunc(all, func(a, b sized) int { return cmp.Or(cmp.Compare(b.bits, a.bits), cmp.Compare(a.id, b.id)) })
-	listed := make(map[policy.MitigationID]bool, len(all))
-	var out []*policy.Mitigation
+	listed := make(map[record.MitigationID]bool, len(all))
+	var out []*record.Mitigation
 	for _, one := range all {
 		if !listed[one.id] {
 			listed[one.id] = true
@@ -72,11 +73,11 @@ func (store *Store) AnnouncedMitigations(s *policy.State, now time.Time) []*poli
 // SetUndeliveredMitigations stores which of the mitigations returned by AnnouncedMitigations reach no router. A
 // mitigation that was already unreached at the previous call keeps its earlier start time. The
 // leader calls SetUndeliveredMitigations once per step.
-func (store *Store) SetUndeliveredMitigations(found map[policy.MitigationID]Unreached, now time.Time) {
+func (store *Store) SetUndeliveredMitigations(found map[record.MitigationID]Unreached, now time.Time) {
 	defer store.edits.Add(1)
 	store.mu.Lock()
 	defer store.mu.Unlock()
-	next := unreachedSnapshot{now, make(map[policy.MitigationID]Unreached, len(found))}
+	next := unreachedSnapshot{now, make(map[record.MitigationID]Unreached, len(found))}
 	for id, one := range found {
 		if before, known := store.unreached.byID[id]; known && before.Since.Before(one.Since) {
 			one.Since = before.Since
@@ -88,7 +89,7 @@ func (store *Store) SetUndeliveredMitigations(found map[policy.MitigationID]Unre
 
 // ReachesRouters reports whether any router receives a mitigation, or did so within the time that a
 // BGP session needs to reconnect.
-func (store *Store) ReachesRouters(id policy.MitigationID) bool {
+func (store *Store) ReachesRouters(id record.MitigationID) bool {
 	_, lasts := store.currentUndelivered().isPersistent(id)
 	return !lasts
 }

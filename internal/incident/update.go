@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -20,7 +21,7 @@ type Update struct {
 	Ended   []Key // empty in a full update
 	Sums    []Sum
 	// Unreached holds the mitigations that no router receives. It is set only in a full update.
-	Unreached        map[policy.MitigationID]Unreached
+	Unreached        map[record.MitigationID]Unreached
 	MissingRules     Lacking    // set only in a full update
 	Effects          Effects    // set only in a full update
 	Harms            []*pb.Harm // set only in a full update

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -25,7 +26,7 @@ type Victim struct {
 	// time.
 	Since       time.Time
 	Rows        []*MergedAttack // shared with other callers, and must not be modified
-	Mitigations []policy.MitigationID
+	Mitigations []record.MitigationID
 	// Automatic is true if a policy has an active mitigation on the targets although no detector
 	// reports an attack, as happens after a restart.
 	Automatic bool
@@ -58,7 +59,7 @@ func (all *victimList) getOrAdd(customer inventory.CustomerID, targets []netip.P
 // MaxVictims.
 func (store *Store) Victims(s *policy.State, now time.Time) (victims []*Victim, more bool) {
 	all := victimList{byKey: map[string]*Victim{}}
-	taken := map[policy.MitigationID]bool{}
+	taken := map[record.MitigationID]bool{}
 	// Sort pointers, because moving thousands of large structs is slow.
 	tracked := store.trackedAttacks(s, "", now)
 	rows := make([]*MergedAttack, len(tracked))
@@ -85,7 +86,7 @@ func (store *Store) Victims(s *policy.State, now time.Time) (victims []*Victim, 
 			return all.list, true
 		}
 		v.Mitigations = append(v.Mitigations, m.ID)
-		v.Automatic = v.Automatic || m.Policy != "" && m.Phase == policy.Active
+		v.Automatic = v.Automatic || m.Policy != "" && m.Phase == record.Active
 	}
 	return all.list, false
 }
@@ -93,7 +94,7 @@ func (store *Store) Victims(s *policy.State, now time.Time) (victims []*Victim, 
 // addAttack adds an attack and its mitigations to the victim. The set named taken holds the
 // mitigations that already belong to a victim. Those are skipped, and the added ones are inserted
 // into the set.
-func (v *Victim) addAttack(s *policy.State, row *MergedAttack, taken map[policy.MitigationID]bool) {
+func (v *Victim) addAttack(s *policy.State, row *MergedAttack, taken map[record.MitigationID]bool) {
 	v.Rows = append(v.Rows, row)
 	if row.First.Before(v.Since) {
 		v.Since = row.First
@@ -117,7 +118,7 @@ func (v *Victim) addAttack(s *policy.State, row *MergedAttack, taken map[policy.
 
 // AttackStartOf returns the time at which a mitigation's first attack was reported, or its creation
 // time if that is earlier or there is no attack.
-func AttackStartOf(m *policy.Mitigation) time.Time {
+func AttackStartOf(m *record.Mitigation) time.Time {
 	if len(m.Causes) > 0 && m.Causes[0].Since.Before(m.Created) {
 		return m.Causes[0].Since
 	}

@@ -8,13 +8,13 @@ import (
 	"regexp"
 	"strings"
 	"time"
-	_ "time/tzdata" // for containers without time zone data
+	_ "time/tzdata"
 
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/internal/config/strict"
 	"github.com/tidegate/tidegate/internal/incident/history"
 	"github.com/tidegate/tidegate/internal/notify/mail"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -156,7 +156,7 @@ func (w *wiring) newMailer(server *api.Server, attacks mail.Attacks, past *histo
 	}
 	config := w.customerMailConfig()
 	config.Texts = texts
-	incidentOf := func(m *policy.Mitigation) *pb.Incident {
+	incidentOf := func(m *record.Mitigation) *pb.Incident {
 		found := past.List(history.Filter{Customer: string(m.Customer), Mitigation: fmt.Sprintf("M%d", m.ID), Since: m.Created}, 1)
 		if len(found) == 0 {
 			return nil

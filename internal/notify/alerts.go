@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -130,7 +131,7 @@ func TrafficAlerts(s *policy.State, store *incident.Store, now time.Time) []Aler
 // a pending approval. It does not include the alerts that announce incidents.
 func conditionAlerts(s *policy.State, store *incident.Store, now time.Time) []Alert {
 	var out []Alert
-	largest := make(map[policy.MitigationID]reportedAttack)   // each mitigation's largest attack
+	largest := make(map[record.MitigationID]reportedAttack)   // each mitigation's largest attack
 	open := make(map[victimKey]reportedAttack)                // largest unmitigated attack
 	leaks := make(map[inventory.CustomerID]reportedAttack)    // largest attack that gets through
 	observed := make(map[inventory.CustomerID]reportedAttack) // largest attack that is only observed
@@ -228,8 +229,8 @@ func (p victimKey) compare(o victimKey) int {
 	return cmp.Or(cmp.Compare(p.customer, o.customer), p.link.Compare(o.link))
 }
 
-func orderDescription(k policy.OrderKind) string {
-	if k == policy.OrderWithdrawAll {
+func orderDescription(k record.OrderKind) string {
+	if k == record.OrderWithdrawAll {
 		return "withdraw mitigations"
 	}
 	return "change the inventory"
@@ -243,7 +244,7 @@ func customerName(s *policy.State, id inventory.CustomerID) string {
 }
 
 func customerIncidentLabel(id inventory.CustomerID) string {
-	if id == policy.UnassignedID {
+	if id == record.UnassignedID {
 		return "infrastructure"
 	}
 	return "customer " + string(id)
@@ -251,7 +252,7 @@ func customerIncidentLabel(id inventory.CustomerID) string {
 
 // approvalAlert returns the alert for a mitigation that has a pending approval request. r is the
 // mitigation's largest attack, or the zero value.
-func approvalAlert(s *policy.State, m *policy.Mitigation, r reportedAttack) Alert {
+func approvalAlert(s *policy.State, m *record.Mitigation, r reportedAttack) Alert {
 	id, attack := fmt.Sprintf("M%d", m.ID), ""
 	if r.SignalRecord != nil {
 		attack = r.description()
@@ -269,15 +270,15 @@ func approvalAlert(s *policy.State, m *policy.Mitigation, r reportedAttack) Aler
 		withLabel("customer", string(m.Customer)).withLabel("approval", id)
 }
 
-func approvalDescription(m *policy.Mitigation) string {
+func approvalDescription(m *record.Mitigation) string {
 	switch m.Awaits.Kind {
-	case policy.AskStep:
+	case record.AskStep:
 		return fmt.Sprintf("the next escalation step of M%d", m.ID)
-	case policy.AskRelax:
+	case record.AskRelax:
 		return fmt.Sprintf("the de-escalation of M%d", m.ID)
-	case policy.AskExtend:
+	case record.AskExtend:
 		return fmt.Sprintf("the extension of M%d", m.ID)
-	case policy.AskStart:
+	case record.AskStart:
 	}
 	return m.Action.Words().Noun
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -38,7 +39,7 @@ type circuitFixture struct {
 	interval time.Duration
 	// instantaneous makes each measurement cover no period.
 	instantaneous bool
-	load          policy.LinkLoad
+	load          record.LinkLoad
 	floods        []*pb.CircuitFlood // the result of the analysis of the flow samples
 	// floodsUnknown is the reason why that analysis has no result.
 	floodsUnknown string
@@ -65,7 +66,7 @@ func newCircuitFixture(t *testing.T) *circuitFixture {
 // useStore continues with the given store and a new notifier, as after a restart or a failover.
 func (w *circuitFixture) useStore(store *incident.Store) {
 	w.store = store
-	w.load = policy.LinkLoad{}
+	w.load = record.LinkLoad{}
 	w.notifier = New(Config{Cluster: "lab", Node: "n1", Pages: "https://desk"},
 		Deps{Cluster: w.Node("n1"), Unready: func() []string { return nil }, Traffic: store, Logger: slog.New(slog.DiscardHandler)})
 }
@@ -81,7 +82,7 @@ func (w *circuitFixture) run(gigabits float64, seconds int) {
 		s := w.State()
 		now := s.At()
 		if gigabits != noLoad && now.Sub(w.load.At) >= w.interval {
-			w.load = policy.LinkLoad{Upstream: "transit-a", Rate: flowspec.BytesPerSecond(gigabits * 1e9 / 8), At: now, Over: w.interval}
+			w.load = record.LinkLoad{Upstream: "transit-a", Rate: flowspec.BytesPerSecond(gigabits * 1e9 / 8), At: now, Over: w.interval}
 			if w.instantaneous {
 				w.load.Over = 0
 			}
@@ -175,7 +176,7 @@ func TestVictimIncidentsPageUnlessTheirCircuitHasPaged(t *testing.T) {
 	}{
 		"the circuit has room": {func(w *circuitFixture) { w.run(usualLoad, 10) }, both},
 		"no circuit is measured": {func(w *circuitFixture) {
-			w.load = policy.LinkLoad{}
+			w.load = record.LinkLoad{}
 			w.run(noLoad, 1)
 		}, both},
 		"the circuit is cleared before it pages": {func(w *circuitFixture) {
@@ -245,7 +246,7 @@ func TestVictimPagesBeforeNextCircuitLoadAverage(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.interval = 5 * time.Minute
-	w.load = policy.LinkLoad{}
+	w.load = record.LinkLoad{}
 	w.floodLinkAndCustomer()
 	w.run(fullLoad, 55)
 	w.wantPaged("after 55 seconds")

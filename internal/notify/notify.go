@@ -35,8 +35,8 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/certwatch"
 	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/internal/notify/mail"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -128,7 +128,7 @@ func (r Receiver) isAlertmanager() bool { return r.Key == "" }
 type Cluster interface {
 	mail.Cluster
 	Status() controller.Status
-	Loads() []policy.LinkLoad
+	Loads() []record.LinkLoad
 }
 
 // Deps holds the dependencies of a Notifier.

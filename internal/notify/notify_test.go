@@ -23,11 +23,11 @@ import (
 	"github.com/tidegate/tidegate/internal/lib/signing"
 	"github.com/tidegate/tidegate/internal/testing/apitest"
 	"github.com/tidegate/tidegate/internal/testing/faketime"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 func prefixes(texts ...string) (out []netip.Prefix) {
@@ -78,7 +78,7 @@ func newFixture(t *testing.T) *fixture {
 func (w *fixture) write(r decide.Request) {
 	w.t.Helper()
 	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: r})
-	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
+	if err != nil || out.Decision.Verdict.Kind == record.Refused {
 		w.t.Fatalf("Write(%T) = %+v, %v; want an accepted request", r, out.Decision, err)
 	}
 }
@@ -99,9 +99,9 @@ func (w *fixture) sendSignal(id string, v attack.Vector, gigabits float64, kind 
 
 // recordCounters records router counters for a mitigation for the given number of steps. In each
 // step, 1 Gbit/s matches the rules, and the argument passed is the share of it that gets through.
-func (w *fixture) recordCounters(id policy.MitigationID, passed float64, steps int) {
+func (w *fixture) recordCounters(id record.MitigationID, passed float64, steps int) {
 	for i := range steps {
-		w.store.RecordStep(w.State(), map[policy.MitigationID]incident.Count{id: {Met: 1e9, Passed: passed * 1e9}}, w.State().At().Add(time.Duration(i+1)*incident.Step))
+		w.store.RecordStep(w.State(), map[record.MitigationID]incident.Count{id: {Met: 1e9, Passed: passed * 1e9}}, w.State().At().Add(time.Duration(i+1)*incident.Step))
 	}
 }
 
@@ -145,7 +145,7 @@ func TestEachConditionRaisesItsAlert(t *testing.T) {
 		}, []string{"page customer uni-a: University A: DNS amplification 42Gbps, 8 % gets through M1."}},
 		{"a large attack is only observed", func(w *fixture) {
 			s := attack.Signal{Source: "flowmon", AttackID: "a", Vector: "udp_flood", Targets: prefixes("203.0.113.10/32"), BitsPerSecond: 40e9}
-			w.store.Add(w.State(), &s, policy.Verdict{Kind: policy.Observed, Reason: reason.PolicyObserves.Textf("so it is")}, w.State().At(), incident.Facts{})
+			w.store.Add(w.State(), &s, record.Verdict{Kind: record.Observed, Reason: reason.PolicyObserves.Textf("so it is")}, w.State().At(), incident.Facts{})
 		}, []string{"info customer uni-a: University A: UDP flood 40Gbps, observed but not mitigated."}},
 		{"flow analysis estimates a leak and collateral damage", func(w *fixture) {
 			w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.10/32")
@@ -158,7 +158,7 @@ func TestEachConditionRaisesItsAlert(t *testing.T) {
 		}},
 		{"a manual rule without a signal leaks and blocks a service", func(w *fixture) {
 			w.write(&decide.StartRequest{Targets: prefixes("203.0.113.10/32"), Vector: "dns_amplification"})
-			w.store.PublishEffects(incident.Effects{Mitigations: map[policy.MitigationID]*incident.Effect{1: {
+			w.store.PublishEffects(incident.Effects{Mitigations: map[record.MitigationID]*incident.Effect{1: {
 				Passed: incident.Unknown, PassedBits: 2e9, Leaks: true, Harms: true, HarmedBy: 1, Service: "udp/53 replies", ServiceLost: 1,
 			}}})
 		}, []string{
@@ -167,7 +167,7 @@ func TestEachConditionRaisesItsAlert(t *testing.T) {
 		}},
 		{"the rules drop traffic that may be legitimate", func(w *fixture) {
 			w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.10/32")
-			w.store.PublishEffects(incident.Effects{Mitigations: map[policy.MitigationID]*incident.Effect{1: {Doubtful: 2e8}}})
+			w.store.PublishEffects(incident.Effects{Mitigations: map[record.MitigationID]*incident.Effect{1: {Doubtful: 2e8}}})
 		}, []string{"info customer uni-a: University A: M1 drops 200Mbps of new traffic that may be legitimate (estimate)."}},
 		{"too much of the attack passes for only two steps", func(w *fixture) {
 			w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.10/32")
@@ -183,12 +183,12 @@ func TestEachConditionRaisesItsAlert(t *testing.T) {
 		}, []string{"page customer uni-a: University A: UDP flood 3Gbps, not mitigated."}},
 		{"no router receives the rules", func(w *fixture) {
 			w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.10/32")
-			w.store.SetUndeliveredMitigations(map[policy.MitigationID]incident.Unreached{1: {Why: "no router has a session (M1 is for edge1)"}}, w.State().At())
+			w.store.SetUndeliveredMitigations(map[record.MitigationID]incident.Unreached{1: {Why: "no router has a session (M1 is for edge1)"}}, w.State().At())
 		}, []string{"page customer uni-a: University A: DNS amplification 42Gbps, not mitigated: no router has a session (M1 is for edge1)."}},
 		{"a session is lost for a moment", func(w *fixture) {
 			w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.10/32")
 			now := w.State().At()
-			w.store.SetUndeliveredMitigations(map[policy.MitigationID]incident.Unreached{1: {Since: now.Add(-20 * time.Second), Why: "no router has a session (M1 is for edge1)"}}, now)
+			w.store.SetUndeliveredMitigations(map[record.MitigationID]incident.Unreached{1: {Since: now.Add(-20 * time.Second), Why: "no router has a session (M1 is for edge1)"}}, now)
 		}, nil},
 		{"a link is attacked", func(w *fixture) { w.sendSignal("a", "udp_flood", 2, start, "100.64.0.2/32") }, []string{
 			"page customer uni-a: University A: its link 100.64.0.0/30 is under attack, UDP flood 2Gbps. Filter it on the routers.",
@@ -239,7 +239,7 @@ func TestEachConditionRaisesItsAlert(t *testing.T) {
 		{"mail to a customer contact failed", func(w *fixture) {
 			w.sendSignal("a", "dns_amplification", 42, start, "203.0.113.10/32")
 			for n := range w.State().Notices() {
-				w.write(&decide.MailedRequest{Mails: []policy.Mailed{{Notices: []policy.NoticeKey{n.Key()}, Address: "noc@uni-a.example", What: policy.EventNotTold, Text: "why"}}})
+				w.write(&decide.MailedRequest{Mails: []record.Mailed{{Notices: []record.NoticeKey{n.Key()}, Address: "noc@uni-a.example", What: record.EventNotTold, Text: "why"}}})
 			}
 		}, []string{"info customer uni-a: University A: email to a contact has failed or is delayed. Call the customer."}},
 		{"the cluster is frozen", func(w *fixture) { w.write(&decide.FreezeRequest{}) }, []string{"info freeze: The cluster is frozen: policies start no mitigations."}},

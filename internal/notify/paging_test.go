@@ -9,10 +9,10 @@ import (
 
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/line/congestion"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -145,7 +145,7 @@ func TestHarmfulRulePagesAfterAttackEnds(t *testing.T) {
 		w.sendSignal("a", "dns_amplification", 42, kind, "203.0.113.10/32")
 		w.wantPages("the rule is harmless")
 	}
-	w.store.PublishEffects(incident.Effects{Mitigations: map[policy.MitigationID]*incident.Effect{1: {Harms: true, HarmedBy: 1}}})
+	w.store.PublishEffects(incident.Effects{Mitigations: map[record.MitigationID]*incident.Effect{1: {Harms: true, HarmedBy: 1}}})
 	w.wantPages("the rule drops legitimate traffic", "TidegateMitigationHarms")
 	if status := incident.ForDisplay(w.store.Snapshot()[0]).GetStatus(); status != incident.NeedsYou {
 		t.Errorf("displayed incident status = %s, want %s", status, incident.NeedsYou)

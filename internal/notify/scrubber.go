@@ -7,6 +7,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // scrubberAlerts returns the alerts about unusable scrubbers, and about mitigations that have no
@@ -16,10 +17,10 @@ func scrubberAlerts(s *policy.State, now time.Time) []Alert {
 	for d := range s.Scrubbers() {
 		r, name := s.ScrubberReport(d, now), "TidegateScrubberDown"
 		switch {
-		case r.State == policy.ScrubberUp || r.State == policy.ScrubberDisabled || r.Since.IsZero():
+		case r.State == record.ScrubberUp || r.State == record.ScrubberDisabled || r.Since.IsZero():
 			// Since is zero until the first health check has finished.
 			continue
-		case r.State == policy.ScrubberFull:
+		case r.State == record.ScrubberFull:
 			name = "TidegateScrubberFull"
 		}
 		out = append(out, newAlert(name, severityPage, "scrubber "+d.Name, fmt.Sprintf("Scrubber %s is %s.", d.Name, scrubberStateText(r.State)),
@@ -37,8 +38,8 @@ func scrubberAlerts(s *policy.State, now time.Time) []Alert {
 	return out
 }
 
-func scrubberStateText(state policy.ScrubberState) string {
-	if state == policy.ScrubberUnknown {
+func scrubberStateText(state record.ScrubberState) string {
+	if state == record.ScrubberUnknown {
 		return "in an unknown state"
 	}
 	return string(state)
@@ -51,14 +52,14 @@ const diversionNotice = 30 * time.Minute
 // expiringDiversionAlerts returns an alert for each mitigation whose expiry will soon end the
 // diversion of a prefix to a scrubbing centre. A short diversion pages after half of its lifetime.
 func expiringDiversionAlerts(s *policy.State, now time.Time) []Alert {
-	var expiring []*policy.Mitigation
+	var expiring []*record.Mitigation
 	for u := range s.Upstreams() {
 		if !u.Scrubs() {
 			continue
 		}
 		for claims := range s.UpstreamClaims(u.Name) {
-			claims = slices.DeleteFunc(slices.Clone(claims), func(c policy.Claim) bool { return !c.Mitigation.AsksUpstream(u.Name) })
-			last := slices.MaxFunc(claims, func(a, b policy.Claim) int { return a.Mitigation.Expires.Compare(b.Mitigation.Expires) }).Mitigation
+			claims = slices.DeleteFunc(slices.Clone(claims), func(c record.Claim) bool { return !c.Mitigation.AsksUpstream(u.Name) })
+			last := slices.MaxFunc(claims, func(a, b record.Claim) int { return a.Mitigation.Expires.Compare(b.Mitigation.Expires) }).Mitigation
 			if last.Expires.Sub(now) <= min(diversionNotice, last.Lifetime/2) && !slices.Contains(expiring, last) {
 				expiring = append(expiring, last)
 			}
@@ -69,7 +70,7 @@ func expiringDiversionAlerts(s *policy.State, now time.Time) []Alert {
 		id := fmt.Sprintf("M%d", m.ID)
 		out = append(out, newAlert("TidegateDiversionExpiring", severityPage, "diversion "+id,
 			fmt.Sprintf("%s: the diversion %s to %s ends at %s.", customerName(s, m.Customer), id, m.Action.Upstreams, formatTimeOfDay(m.Expires)),
-			fmt.Sprintf("To keep it: tidegate mitigation extend %s --by 4h --reason TEXT. Otherwise %s.", id, policy.DiversionEndCaution)).
+			fmt.Sprintf("To keep it: tidegate mitigation extend %s --by 4h --reason TEXT. Otherwise %s.", id, record.DiversionEndCaution)).
 			withLabel("upstream", m.Action.Upstreams).withLabel("mitigation", id))
 	}
 	return out

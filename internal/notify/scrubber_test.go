@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestUnusableScrubberRaisesAlert checks the alerts for a scrubber that is down, in an unknown
@@ -20,23 +21,23 @@ func TestUnusableScrubberRaisesAlert(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	// status sets the scrubber's health, and the time for which it counts as full.
-	status := func(health policy.ScrubberState, full time.Duration) policy.Change {
-		return &policy.PutScrubberStatus{Status: policy.ScrubberStatus{Name: "dc1", Health: health, Since: now, FullUntil: now.Add(full)}}
+	status := func(health record.ScrubberState, full time.Duration) policy.Change {
+		return &policy.PutScrubberStatus{Status: record.ScrubberStatus{Name: "dc1", Health: health, Since: now, FullUntil: now.Add(full)}}
 	}
 	disabled := &policy.PutDocument{Document: &inventory.Scrubber{Name: "dc1", Disabled: true}}
-	suspended := &policy.PutMitigation{Mitigation: &policy.Mitigation{
-		ID: 1, Origin: policy.FromOperator, Phase: policy.Active, Diversion: policy.Diversion{Scrubber: "dc1", Standby: reason.ScrubberUnavailable.Textf("disabled")},
+	suspended := &policy.PutMitigation{Mitigation: &record.Mitigation{
+		ID: 1, Origin: record.FromOperator, Phase: record.Active, Diversion: record.Diversion{Scrubber: "dc1", Standby: reason.ScrubberUnavailable.Textf("disabled")},
 	}}
 	for name, row := range map[string]struct {
 		changes []policy.Change
 		want    string
 	}{
 		"just applied": {nil, ""},
-		"up":           {[]policy.Change{status(policy.ScrubberUp, 0)}, ""},
-		"down":         {[]policy.Change{status(policy.ScrubberDown, 0)}, "TidegateScrubberDown"},
-		"unknown":      {[]policy.Change{status(policy.ScrubberUnknown, 0)}, "TidegateScrubberDown"},
-		"overloaded":   {[]policy.Change{status(policy.ScrubberUp, time.Minute)}, "TidegateScrubberFull"},
-		"disabled":     {[]policy.Change{status(policy.ScrubberDown, 0), disabled}, ""},
+		"up":           {[]policy.Change{status(record.ScrubberUp, 0)}, ""},
+		"down":         {[]policy.Change{status(record.ScrubberDown, 0)}, "TidegateScrubberDown"},
+		"unknown":      {[]policy.Change{status(record.ScrubberUnknown, 0)}, "TidegateScrubberDown"},
+		"overloaded":   {[]policy.Change{status(record.ScrubberUp, time.Minute)}, "TidegateScrubberFull"},
+		"disabled":     {[]policy.Change{status(record.ScrubberDown, 0), disabled}, ""},
 		"suspended":    {[]policy.Change{disabled, suspended}, "TidegateMitigationSuspended"},
 	} {
 		changes := append([]policy.Change{&policy.PutDocument{Document: &inventory.Scrubber{Name: "dc1", Capacity: 1e9}}}, row.changes...)
@@ -76,8 +77,8 @@ func TestExpiryOfDiversionPages(t *testing.T) {
 	} {
 		changes := []policy.Change{&policy.PutDocument{Document: &inventory.Upstream{Name: "centre", Diverts: prefixes}}}
 		for i, lifetime := range row.lifetimes {
-			changes = append(changes, &policy.PutMitigation{Mitigation: &policy.Mitigation{
-				ID: policy.MitigationID(i + 1), Origin: policy.FromOperator, Phase: policy.Active, Targets: prefixes,
+			changes = append(changes, &policy.PutMitigation{Mitigation: &record.Mitigation{
+				ID: record.MitigationID(i + 1), Origin: record.FromOperator, Phase: record.Active, Targets: prefixes,
 				Rules:  []flowspec.Rule{{Match: flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Destination(prefixes[0])}}}},
 				Action: attack.Action{Kind: attack.RTBH, Upstreams: "centre", Divert: true}, Lifetime: lifetime, Expires: start.Add(lifetime),
 			}})

@@ -12,8 +12,8 @@ import (
 
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/notify/mail"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -56,13 +56,13 @@ type staffMailer struct {
 	mailed      map[string]*mailedAlert   // keyed by fingerprint
 	unmailed    map[string]*unmailedAlert // keyed by fingerprint
 	threads     map[string]*mailThread
-	unrecorded  []policy.MailedAlert
+	unrecorded  []record.MailedAlert
 	retryAt     time.Time
 	failure     atomic.Pointer[string] // error of the last email, or nil
 }
 
 type mailedAlert struct {
-	policy.MailedAlert
+	record.MailedAlert
 	// local is true for an alert about this node, which is not recorded in the raft log.
 	local bool
 	// inherited is true if an earlier leader emailed the alert, and this node has not yet seen it
@@ -143,7 +143,7 @@ func (m *staffMailer) loadRecordsOnBecomingLeader(ctx context.Context) {
 		case m.to == m.cfg.MailTo[0] && !slices.Contains(m.cfg.MailTo, a.To):
 			// The address was removed from the config file, so the first mailer deletes its
 			// records.
-			m.unrecorded = append(m.unrecorded, policy.MailedAlert{To: a.To, Fingerprint: a.Fingerprint})
+			m.unrecorded = append(m.unrecorded, record.MailedAlert{To: a.To, Fingerprint: a.Fingerprint})
 		}
 	}
 }
@@ -266,20 +266,20 @@ func (m *staffMailer) sendThreadMail(ctx context.Context, n *threadChanges, inci
 	m.failure.Store(nil)
 	m.threads[n.thread] = &mailThread{lastMail: time.Now()}
 	for _, a := range n.firing {
-		record := policy.MailedAlert{
+		rec := record.MailedAlert{
 			To: m.to, Fingerprint: a.fingerprint(), Thread: n.thread, Subject: subject, References: laterReferences,
 			Incident: a.Labels[incidentIDLabel], Summary: mail.OneLine(a.Annotations["summary"]),
 		}
-		m.mailed[record.Fingerprint] = &mailedAlert{MailedAlert: record, local: a.isNodeLocal(), lastFiring: time.Now()}
-		delete(m.unmailed, record.Fingerprint)
+		m.mailed[rec.Fingerprint] = &mailedAlert{MailedAlert: rec, local: a.isNodeLocal(), lastFiring: time.Now()}
+		delete(m.unmailed, rec.Fingerprint)
 		if !a.isNodeLocal() {
-			m.unrecorded = append(m.unrecorded, record)
+			m.unrecorded = append(m.unrecorded, rec)
 		}
 	}
 	for _, a := range n.resolved {
 		delete(m.mailed, a.Fingerprint)
 		if !a.local {
-			m.unrecorded = append(m.unrecorded, policy.MailedAlert{To: m.to, Fingerprint: a.Fingerprint})
+			m.unrecorded = append(m.unrecorded, record.MailedAlert{To: m.to, Fingerprint: a.Fingerprint})
 		}
 	}
 }
@@ -294,7 +294,7 @@ func (m *staffMailer) recordMailed(ctx context.Context) {
 	defer cancel()
 	count := min(len(m.unrecorded), maxRecorded)
 	_, err := m.deps.Cluster.Write(ctx, controller.Command{
-		By: policy.Principal("member/" + m.cfg.Node), Reason: "mail to staff", Request: &decide.MailedRequest{Alerts: m.unrecorded[:count:count]},
+		By: record.Principal("member/" + m.cfg.Node), Reason: "mail to staff", Request: &decide.MailedRequest{Alerts: m.unrecorded[:count:count]},
 	})
 	if err != nil {
 		m.deps.Logger.Debug("cannot record emailed alerts in the raft log; will retry", "error", err)

@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 func scrubberRouteTarget() flowspec.RouteTarget {
@@ -77,7 +78,7 @@ func TestActionsBecomeFlowSpecActions(t *testing.T) {
 				targets = []string{"198.51.100.1/32", "198.51.100.3/32"}
 			}
 			w := newWorld(t)
-			m := w.must(policy.Mitigated, reason.Started, startRequest(row.action, targets...)).Mitigations[0]
+			m := w.must(record.Mitigated, reason.Started, startRequest(row.action, targets...)).Mitigations[0]
 			if len(m.Rules) != 2 || m.Action != row.action {
 				t.Fatalf("the started mitigation has %d rules with action %+v, want 2 with %+v", len(m.Rules), m.Action, row.action)
 			}
@@ -131,7 +132,7 @@ func TestInvalidActionsAreRefused(t *testing.T) {
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
 			w := newWorld(t)
-			d := w.must(policy.Refused, reason.Malformed, startRequest(row.action, "198.51.100.7/32"))
+			d := w.must(record.Refused, reason.Malformed, startRequest(row.action, "198.51.100.7/32"))
 			doc := &inventory.Policy{Name: "p", Action: row.action}
 			for who, v := range map[string][]reason.Violation{"order": d.Violations, "policy": doc.Validate()} {
 				if len(v) == 0 {
@@ -164,7 +165,7 @@ func TestStrongerActionWinsSharedRoute(t *testing.T) {
 				for j, act := range pair {
 					d := decide.Decide(newWorld(t).s, startRequest(act, "198.51.100.7/32"), policy.Entry{At: noon(), By: "operator/alice"})
 					m := *d.Mitigations[0]
-					m.ID = policy.MitigationID(j + 1)
+					m.ID = record.MitigationID(j + 1)
 					var err error
 					if s, err = s.Apply(policy.Entry{Index: s.Index() + 1, At: noon()}, []policy.Change{&policy.PutMitigation{Mitigation: &m}}); err != nil {
 						t.Fatal(err)
@@ -221,8 +222,8 @@ func TestWeakerActionDoesNotShadowStronger(t *testing.T) {
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
 			w := newWorld(t)
-			w.must(policy.Mitigated, reason.Started, startRequest(row.first, row.at))
-			w.must(policy.Mitigated, reason.Started, startRequest(row.then, row.thenAt))
+			w.must(record.Mitigated, reason.Started, startRequest(row.first, row.at))
+			w.must(record.Mitigated, reason.Started, startRequest(row.then, row.thenAt))
 			expectEqual(t, "treatment", row.want, w.treatmentOf("198.51.100.7"))
 		})
 	}
@@ -245,7 +246,7 @@ func (w *world) treatmentOf(address string) string {
 // of later applies.
 func TestManualBlackholeRoutesExcludeProtectedPrefixes(t *testing.T) {
 	w := newWorld(t, baseDocsWithout(nil, rtbhRouter("bh-1", "127.0.0.21", 100, flowspec.IPv4))...)
-	m := w.must(policy.Mitigated, reason.Started, blackhole("203.0.113.0/28", "203.0.113.16/30", "198.51.100.252/30")).Mitigations[0]
+	m := w.must(record.Mitigated, reason.Started, blackhole("203.0.113.0/28", "203.0.113.16/30", "198.51.100.252/30")).Mitigations[0]
 	// 203.0.113.0/28 is a protected block, and 198.51.100.252/31 is a link.
 	want := []string{"198.51.100.254/32", "198.51.100.255/32", "203.0.113.16/32", "203.0.113.17/32", "203.0.113.18/32", "203.0.113.19/32"}
 	var got []string
@@ -275,27 +276,27 @@ func TestManualBlackholeRoutesExcludeProtectedPrefixes(t *testing.T) {
 		}
 	}
 	// A FlowSpec rule for the same address is a separate route, and neither shadows the other.
-	w.must(policy.Mitigated, reason.Started, limit(1e6, "203.0.113.16/32"))
+	w.must(record.Mitigated, reason.Started, limit(1e6, "203.0.113.16/32"))
 	if n := w.s.RouteCount(wanted.FlowSpec, flowspec.IPv4, "edge"); n != 1 {
 		t.Errorf("after starting a rate limit: got %d FlowSpec rules, want 1", n)
 	}
 	// A new protected block narrows the blackhole in the same log entry.
-	d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
+	d := w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
 		&inventory.ProtectedBlock{Name: "new", Kind: inventory.BlockCustomerEdge, Prefixes: pfxs("203.0.113.18/31")},
 	}})
 	if fmt.Sprint(d.Plan.Narrowed) != "[1]" || len(w.mitigation(1).Rules) != 4 || w.s.RouteCount(wanted.RTBH, flowspec.IPv4, "edge") != 4 {
 		t.Errorf("after adding a protected block: plan = %+v, rules = %v, want M1 narrowed to 4 RTBH routes", d.Plan, w.mitigation(1).Rules)
 	}
-	w.must(policy.Merged, reason.AlreadyActive, blackhole("203.0.113.0/28", "203.0.113.16/30", "198.51.100.252/30"))
+	w.must(record.Merged, reason.AlreadyActive, blackhole("203.0.113.0/28", "203.0.113.16/30", "198.51.100.252/30"))
 	// Stricter safeguards are refused while an active route is shorter than they permit.
 	sg := inventory.DefaultSafeguards()
 	sg.ShortestRTBHIPv4 = 30
-	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{sg}})
-	w.must(policy.Mitigated, reason.Started, blackhole("203.0.113.32/30"))
+	w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{sg}})
+	w.must(record.Mitigated, reason.Started, blackhole("203.0.113.32/30"))
 	if _, ok := w.s.Route(wanted.RTBHKey(pfx("203.0.113.32/30"))); !ok {
 		t.Error("got no RTBH route for 203.0.113.32/30, want one")
 	}
-	refused := w.must(policy.Refused, reason.RTBHTooWide, &decide.ApplyRequest{Documents: []inventory.Document{inventory.DefaultSafeguards()}})
+	refused := w.must(record.Refused, reason.RTBHTooWide, &decide.ApplyRequest{Documents: []inventory.Document{inventory.DefaultSafeguards()}})
 	expectText(t, refused.Verdict.Reason, "M3", "203.0.113.32/30", "withdraw it first")
 }
 
@@ -304,17 +305,17 @@ func TestManualBlackholeRoutesExcludeProtectedPrefixes(t *testing.T) {
 func TestPolicyBlackholesSignalTargets(t *testing.T) {
 	bh := &inventory.Policy{Name: "last-resort", Priority: 99, Vectors: []attack.Vector{dns}, Action: attack.Action{Kind: attack.RTBH}}
 	w := newWorld(t, baseDocsWithout(nil, rtbhRouter("bh-1", "127.0.0.21", 100, flowspec.IPv4), bh)...)
-	m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.8/31"))).Mitigations[0]
+	m := w.must(record.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.8/31"))).Mitigations[0]
 	if len(m.Rules) != 2 || len(m.Variants) != 1 || len(m.Variants[0].Components) != 0 || len(m.Notes) != 1 {
 		t.Errorf("rules = %v, variants = %v, notes = %q, want 2 rules, 1 empty variant and 1 note", m.Rules, m.Variants, m.Notes)
 	}
 	// M1 covers a second attack on one of its addresses, and a repeated report of the first.
-	w.must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.9/32")))
-	w.must(policy.Merged, reason.Repetition, signal("a", 2, dns, pfxs("198.51.100.8/31")))
+	w.must(record.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.9/32")))
+	w.must(record.Merged, reason.Repetition, signal("a", 2, dns, pfxs("198.51.100.8/31")))
 	// An attack with a target that M1 does not cover gets its own mitigation.
-	w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.8/31", "198.51.100.12/32")))
+	w.must(record.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.8/31", "198.51.100.12/32")))
 	// By default, a mitigation may blackhole at most eight addresses.
-	w.must(policy.Refused, reason.RTBHTooWide, signal("d", 1, dns, pfxs("198.51.100.0/27")))
+	w.must(record.Refused, reason.RTBHTooWide, signal("d", 1, dns, pfxs("198.51.100.0/27")))
 	// An RTBH policy is refused as a mistake if no router carries RTBH routes.
 	d := newWorld(t).decide(&decide.ApplyRequest{Documents: []inventory.Document{bh}})
 	if d.Verdict.Reason.Code != reason.Malformed || !strings.Contains(d.Verdict.Reason.Text, "carries: rtbh") {

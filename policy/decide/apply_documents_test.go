@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestPrevalidatedApplyGetsSameDecision checks that caching the validation of an apply does not
@@ -25,18 +26,18 @@ func TestPrevalidatedApplyGetsSameDecision(t *testing.T) {
 	}{
 		{"nothing", []inventory.Document{link}, func(*world) {}, reason.Applied},
 		{"a mitigation that the documents end", []inventory.Document{link}, func(w *world) {
-			w.must(policy.Mitigated, reason.Started, discard("198.51.100.8/32"))
+			w.must(record.Mitigated, reason.Started, discard("198.51.100.8/32"))
 		}, reason.Applied},
 		{"the same documents", []inventory.Document{link}, func(w *world) {
-			w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{link}})
+			w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{link}})
 		}, reason.Unchanged},
 		{"a customer with the same space", []inventory.Document{&inventory.Customer{ID: "new", Name: "New", Official: pfxs("100.64.0.0/16")}}, func(w *world) {
-			w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&inventory.Customer{ID: "other", Name: "Other", Official: pfxs("100.64.0.0/16")}}})
+			w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&inventory.Customer{ID: "other", Name: "Other", Official: pfxs("100.64.0.0/16")}}})
 		}, reason.Malformed},
 		// At the time of the validation, 203.0.114.0/24 still belongs to lab-b.
 		{"the conflicting customer is removed", []inventory.Document{&inventory.Customer{ID: "new", Name: "New", Within: "uni-a", Official: pfxs("203.0.114.0/24")}}, func(w *world) {
 			d := w.decide(&decide.ApplyRequest{Documents: baseDocsWithout([]string{"lab-b"}), Prune: true})
-			if d.Verdict.Kind != policy.Mitigated {
+			if d.Verdict.Kind != record.Mitigated {
 				w.t.Fatalf("removing lab-b: verdict = %+v, want Mitigated", d.Verdict)
 			}
 		}, reason.Applied},

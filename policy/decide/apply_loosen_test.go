@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestWeakeningApprovalsNeedsApproval checks that an apply that weakens an approval requirement, in
@@ -62,21 +63,21 @@ func TestWeakeningApprovalsNeedsApproval(t *testing.T) {
 			w := newWorld(t, append(baseDocs(), rtbhRouter("bh-1", "127.0.0.14", 100, flowspec.IPv4), row.was)...).as("admin/root")
 			apply := &decide.ApplyRequest{Documents: []inventory.Document{row.now}}
 			if row.text == "" {
-				w.must(policy.Mitigated, reason.Applied, apply)
+				w.must(record.Mitigated, reason.Applied, apply)
 				return
 			}
-			d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, apply)
+			d := w.must(record.AwaitsApproval, reason.AwaitsApproval, apply)
 			expectText(t, d.Verdict.Reason, row.text)
 			// The requester cannot approve the apply. Once another person has, it is in effect.
-			w.must(policy.Refused, reason.SecondPerson, &decide.ApproveRequest{Order: 1})
-			w.as(bob).must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Order: 1})
-			w.as("admin/root").must(policy.Merged, reason.Unchanged, apply)
+			w.must(record.Refused, reason.SecondPerson, &decide.ApproveRequest{Order: 1})
+			w.as(bob).must(record.Mitigated, reason.Approved, &decide.ApproveRequest{Order: 1})
+			w.as("admin/root").must(record.Merged, reason.Unchanged, apply)
 		})
 	}
 	t.Run("by removing the document", func(t *testing.T) {
 		w := newWorld(t, append(baseDocs(), guarded(func(*inventory.Safeguards) {}))...).as("admin/root")
 		d := w.decide(&decide.ApplyRequest{Documents: baseDocs(), Prune: true})
-		if d.Verdict.Kind != policy.AwaitsApproval {
+		if d.Verdict.Kind != record.AwaitsApproval {
 			t.Fatalf("verdict = %s (%s), want AwaitsApproval", d.Verdict.Reason.Code, d.Verdict.Reason.Text)
 		}
 		expectText(t, d.Verdict.Reason, "approval_addresses is disabled", "approval_removals rises to 100")
@@ -84,9 +85,9 @@ func TestWeakeningApprovalsNeedsApproval(t *testing.T) {
 	t.Run("break-glass is refused", func(t *testing.T) {
 		w := newWorld(t, append(baseDocs(), guarded(func(*inventory.Safeguards) {}))...).as("admin/root")
 		off := []inventory.Document{safeguardsWith(func(*inventory.Safeguards) {})}
-		w.must(policy.Refused, reason.BreakGlassRefused, &decide.ApplyRequest{Documents: off, BreakGlass: true})
-		w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Documents: off})
-		w.must(policy.Refused, reason.BreakGlassRefused, &decide.ApproveRequest{Order: 1, BreakGlass: true})
+		w.must(record.Refused, reason.BreakGlassRefused, &decide.ApplyRequest{Documents: off, BreakGlass: true})
+		w.must(record.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Documents: off})
+		w.must(record.Refused, reason.BreakGlassRefused, &decide.ApproveRequest{Order: 1, BreakGlass: true})
 	})
 }
 
@@ -127,10 +128,10 @@ func TestBypassingApprovalPolicyNeedsApproval(t *testing.T) {
 			w := approvalWorld(t, append([]inventory.Document{approvalPolicy()}, row.was...)...).as("admin/root")
 			r := &decide.ApplyRequest{Documents: []inventory.Document{row.now}}
 			if row.text == "" {
-				w.must(policy.Mitigated, reason.Applied, r)
+				w.must(record.Mitigated, reason.Applied, r)
 				return
 			}
-			expectText(t, w.must(policy.AwaitsApproval, reason.AwaitsApproval, r).Verdict.Reason, row.text)
+			expectText(t, w.must(record.AwaitsApproval, reason.AwaitsApproval, r).Verdict.Reason, row.text)
 		})
 	}
 }
@@ -140,8 +141,8 @@ func TestBypassingApprovalPolicyNeedsApproval(t *testing.T) {
 func TestApplyEndingManyMitigationsNeedsApproval(t *testing.T) {
 	world := func(t *testing.T) *world {
 		w := newWorld(t, append(baseDocs(), safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals = 1 }))...)
-		w.must(policy.Mitigated, reason.Started, discard("192.0.2.10/32"))
-		w.must(policy.Mitigated, reason.Started, discard("192.0.2.11/32"))
+		w.must(record.Mitigated, reason.Started, discard("192.0.2.10/32"))
+		w.must(record.Mitigated, reason.Started, discard("192.0.2.11/32"))
 		return w.as("admin/root")
 	}
 	solo := func(change func(*inventory.Customer)) []inventory.Document {
@@ -163,12 +164,12 @@ func TestApplyEndingManyMitigationsNeedsApproval(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			w, r := world(t), &decide.ApplyRequest{Documents: solo(row.change)}
 			if !row.waits {
-				if d := w.must(policy.Mitigated, reason.Applied, r); len(d.Plan.Ended) != 2 {
+				if d := w.must(record.Mitigated, reason.Applied, r); len(d.Plan.Ended) != 2 {
 					t.Errorf("%d mitigations ended, want 2", len(d.Plan.Ended))
 				}
 				return
 			}
-			expectText(t, w.must(policy.AwaitsApproval, reason.AwaitsApproval, r).Verdict.Reason, "2 active mitigations would end, above the limit of 1 (approval_withdrawals)")
+			expectText(t, w.must(record.AwaitsApproval, reason.AwaitsApproval, r).Verdict.Reason, "2 active mitigations would end, above the limit of 1 (approval_withdrawals)")
 		})
 	}
 }
@@ -182,14 +183,14 @@ func TestApprovingEscalationNeedsRecentAttackReport(t *testing.T) {
 	// 12:05.
 	for _, row := range []struct {
 		name   string
-		report *policy.AttackReport
+		report *record.AttackReport
 		code   reason.Code
 		text   string
 	}{
-		{"not reported in this term", &policy.AttackReport{}, reason.NotReported, "has not been reported to this leader yet"},
-		{"long ago", &policy.AttackReport{At: noon().Add(5*time.Minute - 91*time.Second)}, reason.NotReported, "was last reported 1m31s ago"},
-		{"just in time", &policy.AttackReport{At: noon().Add(5*time.Minute - 90*time.Second)}, reason.Approved, "the attack was last reported 1m30s ago"},
-		{"lately", &policy.AttackReport{At: noon().Add(5*time.Minute - 2*time.Second)}, reason.Approved, "the attack was last reported 2s ago"},
+		{"not reported in this term", &record.AttackReport{}, reason.NotReported, "has not been reported to this leader yet"},
+		{"long ago", &record.AttackReport{At: noon().Add(5*time.Minute - 91*time.Second)}, reason.NotReported, "was last reported 1m31s ago"},
+		{"just in time", &record.AttackReport{At: noon().Add(5*time.Minute - 90*time.Second)}, reason.Approved, "the attack was last reported 1m30s ago"},
+		{"lately", &record.AttackReport{At: noon().Add(5*time.Minute - 2*time.Second)}, reason.Approved, "the attack was last reported 2s ago"},
 		{"no report is supplied", nil, reason.Approved, ""},
 	} {
 		for _, breakGlass := range []bool{false, true} {
@@ -197,9 +198,9 @@ func TestApprovingEscalationNeedsRecentAttackReport(t *testing.T) {
 				p := ladderPolicy()
 				p.Ladder[1].Mode = inventory.ModeApprove
 				w := approvalWorld(t, p).as(detector)
-				w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, host))
+				w.must(record.Mitigated, reason.Mitigated, signal("a", 1, dns, host))
 				w.now = noon().Add(4 * time.Minute)
-				w.as("member/n1").must(policy.Mitigated, reason.Escalated, &decide.EscalateRequest{Reports: []policy.AttackReport{{ID: 1, At: w.now, Confidence: 1}}})
+				w.as("member/n1").must(record.Mitigated, reason.Escalated, &decide.EscalateRequest{Reports: []record.AttackReport{{ID: 1, At: w.now, Confidence: 1}}})
 				w.now = noon().Add(5 * time.Minute)
 				want := row.code
 				if want == reason.Approved && breakGlass {
@@ -221,16 +222,16 @@ func TestApprovingEscalationNeedsRecentAttackReport(t *testing.T) {
 func TestVerdictExplainsWhyMitigationIsNotNarrowed(t *testing.T) {
 	carpet := pfxs("198.51.100.16/32", "198.51.100.17/32", "198.51.100.18/32", "198.51.100.19/32", "198.51.100.20/32", "198.51.100.21/32", "198.51.100.22/32", "198.51.100.23/32")
 	w := newWorld(t).as(detector)
-	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorCarpetBombing, carpet))
+	w.must(record.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorCarpetBombing, carpet))
 	// Two of the eight addresses are reported, but within the first minute.
 	w.now = noon().Add(20 * time.Second)
-	d := w.must(policy.Merged, reason.Repetition, signal("a", 2, attack.VectorCarpetBombing, carpet[:2]))
+	d := w.must(record.Merged, reason.Repetition, signal("a", 2, attack.VectorCarpetBombing, carpet[:2]))
 	expectText(t, d.Verdict.Reason, "198.51.100.16", "is less than the 198.51.100.16/29 that it acts on", "until 2026-05-04T12:01:00Z")
 	// The minute has passed, but five of the eight addresses are reported.
 	w.now = noon().Add(2 * time.Minute)
-	d = w.must(policy.Merged, reason.Repetition, signal("a", 3, attack.VectorCarpetBombing, carpet[:5]))
+	d = w.must(record.Merged, reason.Repetition, signal("a", 3, attack.VectorCarpetBombing, carpet[:5]))
 	expectText(t, d.Verdict.Reason, "half of its addresses or more")
-	d = w.must(policy.Merged, reason.Repetition, signal("a", 4, attack.VectorCarpetBombing, carpet))
+	d = w.must(record.Merged, reason.Repetition, signal("a", 4, attack.VectorCarpetBombing, carpet))
 	if want := "M1 is already active for this attack"; d.Verdict.Reason.Text != want {
 		t.Errorf("verdict on a report of all targets = %q, want %q", d.Verdict.Reason.Text, want)
 	}
@@ -246,7 +247,7 @@ func TestAuditOutcomeIsDerivedFromReferencedObjects(t *testing.T) {
 	// Each start needs approval, and so does withdrawing more than one mitigation at once. A step
 	// has the principal, its request, the objects of the audit record and the expected outcome.
 	for i, step := range []struct {
-		by      policy.Principal
+		by      record.Principal
 		req     decide.Request
 		objects []string
 		want    string

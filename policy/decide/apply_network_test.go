@@ -3,10 +3,10 @@ package decide_test
 import (
 	"testing"
 
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestEnablingMergedOrUnassignedRulesNeedsApproval checks that turning on merge_rules or
@@ -35,17 +35,17 @@ func TestEnablingMergedOrUnassignedRulesNeedsApproval(t *testing.T) {
 			w := newWorld(t, baseDocs()...).as("admin/root")
 			// Without an approval threshold, no change needs approval.
 			for _, doc := range []inventory.Document{row.was, row.now, row.was} {
-				w.must(policy.Mitigated, reason.Applied, applyOf(doc))
+				w.must(record.Mitigated, reason.Applied, applyOf(doc))
 			}
 			guarded := safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals = 5 })
-			w.must(policy.Mitigated, reason.Applied, applyOf(guarded))
+			w.must(record.Mitigated, reason.Applied, applyOf(guarded))
 			if row.text == "" {
-				w.must(policy.Mitigated, reason.Applied, applyOf(row.now))
+				w.must(record.Mitigated, reason.Applied, applyOf(row.now))
 				return
 			}
-			d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, applyOf(row.now))
+			d := w.must(record.AwaitsApproval, reason.AwaitsApproval, applyOf(row.now))
 			expectText(t, d.Verdict.Reason, row.text)
-			w.as(bob).must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Order: 1})
+			w.as(bob).must(record.Mitigated, reason.Approved, &decide.ApproveRequest{Order: 1})
 		})
 	}
 }

@@ -8,11 +8,11 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // countNotDiscarded returns the number of addresses in p for which the announced rules do not
@@ -68,14 +68,14 @@ func TestApplyKeepsDiscardAheadOfRateLimit(t *testing.T) {
 				maxPrefix = 12
 			}
 			w := newWorld(t, edgeDocs(maxPrefix)...)
-			w.must(policy.Mitigated, reason.Started, discard(row.discard))
+			w.must(record.Mitigated, reason.Started, discard(row.discard))
 			flood := limit(1e7, "203.0.113.0/24")
 			flood.Match = udp(t, 0)
-			w.must(policy.Mitigated, reason.Started, flood)
+			w.must(record.Mitigated, reason.Started, flood)
 			if n := w.countNotDiscarded(row.discard); n != 0 {
 				t.Fatalf("before the apply: the flood reaches %d addresses, want 0", n)
 			}
-			w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: row.apply})
+			w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: row.apply})
 			protected := 0
 			for a := pfx(row.discard).Addr(); pfx(row.discard).Contains(a); a = a.Next() {
 				if w.s.Lookup(a).Protected {
@@ -86,12 +86,12 @@ func TestApplyKeepsDiscardAheadOfRateLimit(t *testing.T) {
 				t.Errorf("after the apply: the flood reaches %d addresses, want only the %d protected ones:\n%s", n, protected, strings.Join(w.rulesAndHistories(), "\n"))
 			}
 			digest := w.s.Digest()
-			w.must(policy.Merged, reason.Unchanged, &decide.ApplyRequest{Documents: row.apply})
+			w.must(record.Merged, reason.Unchanged, &decide.ApplyRequest{Documents: row.apply})
 			if w.s.Digest() != digest {
 				t.Error("repeating the apply changed the state digest, want it unchanged")
 			}
 			// The discard can still be withdrawn afterwards.
-			w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+			w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 		})
 	}
 }
@@ -125,12 +125,12 @@ func TestApplyDropsSmallestPrefixesWhenRouterIsFull(t *testing.T) {
 		return []inventory.Document{sg, c, router("edge-1", "edge", "127.0.0.11", 20, flowspec.IPv4)}
 	}
 	w := newWorld(t, docs()...)
-	w.must(policy.Mitigated, reason.Started, discard("20.1.0.0/16"))
-	w.must(policy.Mitigated, reason.Started, limit(1e7, "20.2.0.0/16"))
+	w.must(record.Mitigated, reason.Started, discard("20.1.0.0/16"))
+	w.must(record.Mitigated, reason.Started, limit(1e7, "20.2.0.0/16"))
 	// A link splits each /16 into 15 prefixes. Each mitigation keeps the 8 largest, and loses the
 	// other 254 addresses of the link's /24.
-	d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: docs("20.1.77.0/31", "20.2.77.0/31")})
-	for id := policy.MitigationID(1); id <= 2; id++ {
+	d := w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: docs("20.1.77.0/31", "20.2.77.0/31")})
+	for id := record.MitigationID(1); id <= 2; id++ {
 		m := w.mitigation(id)
 		if len(m.Rules) != 8 {
 			t.Errorf("M%d has %d rules, want 8: %s", id, len(m.Rules), m.Cut.Pieces)
@@ -165,9 +165,9 @@ func TestRedirectEndsWhenNextHopBecomesProtected(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := newWorld(t, edgeDocs(1000)...)
-			w.must(policy.Mitigated, reason.Started, divertToScrubber("192.0.2.1", "203.0.113.7/32"))
-			d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{row.add}})
-			if ended := w.mitigation(1).Phase == policy.Over; ended != row.ends || len(d.Plan.GivesUp) > 0 != row.ends {
+			w.must(record.Mitigated, reason.Started, divertToScrubber("192.0.2.1", "203.0.113.7/32"))
+			d := w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{row.add}})
+			if ended := w.mitigation(1).Phase == record.Over; ended != row.ends || len(d.Plan.GivesUp) > 0 != row.ends {
 				t.Errorf("M1 ended = %v, want %v; Plan.GivesUp = %q, want entries only if it ends", ended, row.ends, d.Plan.GivesUp)
 			}
 		})

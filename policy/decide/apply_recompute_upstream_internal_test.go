@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide/internal/draft"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestDeletingUpstreamRevertsToPreviousStep checks that a policy's mitigation returns to its
@@ -31,9 +32,9 @@ func TestDeletingUpstreamRevertsToPreviousStep(t *testing.T) {
 		Name: "a", ASN: 64510, Tag: "64500:9001", Communities: []string{"64510:666"}, Routers: []inventory.UpstreamRouter{{Router: "e1"}},
 	}
 	ladder := []inventory.Step{{Action: attack.Action{Kind: attack.Discard}}, {Action: attack.AskUpstream("a"), After: time.Minute}}
-	m := &policy.Mitigation{
-		ID: 1, Customer: "uni", Origin: policy.FromPolicy, Policy: "p", Phase: policy.Active, Created: start(), Expires: start().Add(time.Hour), Lifetime: time.Hour,
-		Targets: []netip.Prefix{to}, Cut: policy.Cut{Pieces: []netip.Prefix{to}}, Variants: policy.MatchAll(flowspec.IPv4), Matches: []flowspec.Match{draft.WithoutDestination(udp)},
+	m := &record.Mitigation{
+		ID: 1, Customer: "uni", Origin: record.FromPolicy, Policy: "p", Phase: record.Active, Created: start(), Expires: start().Add(time.Hour), Lifetime: time.Hour,
+		Targets: []netip.Prefix{to}, Cut: record.Cut{Pieces: []netip.Prefix{to}}, Variants: record.MatchAll(flowspec.IPv4), Matches: []flowspec.Match{draft.WithoutDestination(udp)},
 		Ladder: ladder, Step: 1, StepSince: start(), Action: ladder[1].Action, Edges: []string{"e1"},
 		Rules: []flowspec.Rule{{Match: flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Destination(to)}}}},
 	}

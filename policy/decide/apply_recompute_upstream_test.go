@@ -4,10 +4,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestUpstreamChangeUpdatesActiveBlackhole checks that an active upstream blackhole follows changes
@@ -52,8 +52,8 @@ func TestUpstreamChangeUpdatesActiveBlackhole(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := uncheckedWorld(t, append(providerDocs(), upstreamRouter("up-3", "127.0.0.33"))...)
-			w.must(policy.Mitigated, reason.Started, upstreamRequest(row.asks, "203.0.112.7/32"))
-			d := w.must(policy.Mitigated, reason.Applied, row.change)
+			w.must(record.Mitigated, reason.Started, upstreamRequest(row.asks, "203.0.112.7/32"))
+			d := w.must(record.Mitigated, reason.Applied, row.change)
 			expectEqual(t, "routes", row.routes, upstreamRoutes(w.s))
 			if got := strings.Join(d.Plan.GivesUp, "; "); !strings.Contains(got, row.givesUp) || (got == "") != (row.givesUp == "") {
 				t.Errorf("Plan.GivesUp = %q, want substring %q (if that is empty, no entries)", got, row.givesUp)
@@ -61,8 +61,8 @@ func TestUpstreamChangeUpdatesActiveBlackhole(t *testing.T) {
 			if got := strings.Join(d.Plan.Cautions, "; "); !strings.Contains(got, row.caution) {
 				t.Errorf("Plan.Cautions = %q, want substring %q", got, row.caution)
 			}
-			if m := w.mitigation(1); row.routes == "" && m.End != policy.EndNothingLeft {
-				t.Errorf("M1: phase = %s, End = %q, want End %q", phaseName(m.Phase), m.End, policy.EndNothingLeft)
+			if m := w.mitigation(1); row.routes == "" && m.End != record.EndNothingLeft {
+				t.Errorf("M1: phase = %s, End = %q, want End %q", phaseName(m.Phase), m.End, record.EndNothingLeft)
 			}
 		})
 	}
@@ -73,11 +73,11 @@ func TestUpstreamChangeUpdatesActiveBlackhole(t *testing.T) {
 func TestUpstreamMaxRoutesBelowUsageIsRefused(t *testing.T) {
 	w := uncheckedWorld(t, providerDocs()...)
 	// Upstream blackholes are host routes, so the /31 needs two.
-	w.must(policy.Mitigated, reason.Started, upstreamRequest("transit-a", "203.0.112.8/31"))
+	w.must(record.Mitigated, reason.Started, upstreamRequest("transit-a", "203.0.112.8/31"))
 	d := transitA(providerDocs())
 	d.MaxRoutes = 1
-	r := w.must(policy.Refused, reason.UpstreamRoutes, &decide.ApplyRequest{Documents: []inventory.Document{d}})
+	r := w.must(record.Refused, reason.UpstreamRoutes, &decide.ApplyRequest{Documents: []inventory.Document{d}})
 	expectText(t, r.Verdict.Reason, "upstream transit-a would have 2 routes", "withdraw mitigations first")
 	d.MaxRoutes = 2
-	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{d}})
+	w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{d}})
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // customerWithLinks returns the customer "many" with n links.
@@ -66,14 +67,14 @@ func TestBulkRemovalMustBeConfirmedWithExactCount(t *testing.T) {
 				w := newWorld(t, base...)
 				req := &decide.ApplyRequest{Documents: row.docs, Prune: row.prune, AllowRemovals: row.need + stated}
 				if row.need == 0 || stated == 0 {
-					d := w.must(policy.Mitigated, reason.Applied, req)
+					d := w.must(record.Mitigated, reason.Applied, req)
 					if d.Plan.RemovalsToAllow != row.need {
 						t.Errorf("Plan.RemovalsToAllow = %d, want %d", d.Plan.RemovalsToAllow, row.need)
 					}
 					continue
 				}
 				before := w.s.Digest()
-				d := w.must(policy.Refused, reason.RemovalsNeedNumber, req)
+				d := w.must(record.Refused, reason.RemovalsNeedNumber, req)
 				expectText(t, d.Verdict.Reason, fmt.Sprintf("exactly %d", row.need))
 				if d.Plan == nil || d.Plan.RemovalsToAllow != row.need || len(d.Plan.LinksRemoved)+len(d.Plan.ProtectedRemoved) != row.need {
 					t.Errorf("plan = %+v, want %d removals listed and to be allowed", d.Plan, row.need)
@@ -94,9 +95,9 @@ func TestApplyCannotRaiseItsOwnRemovalLimit(t *testing.T) {
 	loose.MaxRemovedLinksPercent = 100
 	uni := *baseDocs()[0].(*inventory.Customer)
 	uni.Links = uni.Links[:2] // removes one of its three links
-	w.must(policy.Refused, reason.RemovalsNeedNumber, &decide.ApplyRequest{Documents: []inventory.Document{loose, &uni}})
-	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{loose}})
-	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&uni}})
+	w.must(record.Refused, reason.RemovalsNeedNumber, &decide.ApplyRequest{Documents: []inventory.Document{loose, &uni}})
+	w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{loose}})
+	w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&uni}})
 }
 
 // withoutDifferences ignores ApplyPlan.Differences, which TestCompareDocumentsListsChangedFields
@@ -109,7 +110,7 @@ func TestApplyPlanListsDocumentChanges(t *testing.T) {
 	w := newWorld(t)
 	docs := baseDocsWithout([]string{"floods", "lab-b"}, &inventory.Customer{ID: "new", Name: "New", Official: pfxs("100.64.0.0/16")},
 		&inventory.Customer{ID: "lab-b", Name: "Lab B", Official: pfxs("203.0.114.0/24"), Within: "uni-a"})
-	d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: docs, Prune: true})
+	d := w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: docs, Prune: true})
 	want := &decide.ApplyPlan{
 		Added:   []inventory.DocumentRef{{Kind: inventory.KindCustomer, Name: "new"}},
 		Changed: []inventory.DocumentRef{{Kind: inventory.KindCustomer, Name: "lab-b"}},
@@ -132,7 +133,7 @@ func TestApplyPlanListsDocumentChanges(t *testing.T) {
 	if _, found := w.s.Document(inventory.DocumentRef{Kind: inventory.KindPolicy, Name: "floods"}); found {
 		t.Error("policy floods still exists after pruning, want it removed")
 	}
-	w.must(policy.Merged, reason.Unchanged, &decide.ApplyRequest{Documents: docs, Prune: true})
+	w.must(record.Merged, reason.Unchanged, &decide.ApplyRequest{Documents: docs, Prune: true})
 }
 
 // TestApplyRecomputesDestinations checks the destinations of an active mitigation after an apply
@@ -183,14 +184,14 @@ func TestApplyRecomputesDestinations(t *testing.T) {
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
 			w := newWorld(t)
-			old := w.must(policy.Mitigated, reason.Started, limit(1e6, "198.51.100.0/24")).Mitigations[0]
+			old := w.must(record.Mitigated, reason.Started, limit(1e6, "198.51.100.0/24")).Mitigations[0]
 			req := &decide.ApplyRequest{Documents: row.docs}
 			d := decide.Decide(w.s, req, policy.Entry{At: noon()})
 			req.AllowRemovals = d.Plan.RemovalsToAllow
-			d = w.must(policy.Mitigated, reason.Applied, req)
+			d = w.must(record.Mitigated, reason.Applied, req)
 			m := w.mitigation(1)
 			if row.pieces == nil {
-				if m.Phase != policy.Over || m.End != policy.EndNothingLeft || !slices.Equal(d.Plan.Ended, []policy.MitigationID{1}) {
+				if m.Phase != record.Over || m.End != record.EndNothingLeft || !slices.Equal(d.Plan.Ended, []record.MitigationID{1}) {
 					t.Fatalf("M1: phase = %s, End = %q, Plan.Ended = %v, want Over, EndNothingLeft and [1]", phaseName(m.Phase), m.End, d.Plan.Ended)
 				}
 				return
@@ -218,11 +219,11 @@ func TestRemovingCustomerEndsItsMitigations(t *testing.T) {
 	// M1 is for lab-b, and M2 for uni-a.
 	w.decide(discard("203.0.114.7/32"))
 	w.decide(discard("198.51.100.7/32"))
-	d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: baseDocsWithout([]string{"lab-b"}), Prune: true})
-	if diff := cmp.Diff([]policy.MitigationID{1}, d.Plan.Ended); diff != "" {
+	d := w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: baseDocsWithout([]string{"lab-b"}), Prune: true})
+	if diff := cmp.Diff([]record.MitigationID{1}, d.Plan.Ended); diff != "" {
 		t.Errorf("mitigations that the apply ends (-want +got):\n%s", diff)
 	}
-	if w.mitigation(1).End != policy.EndNothingLeft || w.mitigation(2).Phase != policy.Active {
+	if w.mitigation(1).End != record.EndNothingLeft || w.mitigation(2).Phase != record.Active {
 		t.Errorf("M1.End = %q, M2.Phase = %s, want EndNothingLeft and Active", w.mitigation(1).End, phaseName(w.mitigation(2).Phase))
 	}
 }
@@ -234,12 +235,12 @@ func TestApplyDropsMatchesOnProtectedSources(t *testing.T) {
 		return func(s *attack.Signal) { s.SourcePrefixes = pfxs(ps...) }
 	}
 	w := newWorld(t)
-	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32"), sources("8.8.8.0/24", "9.9.9.0/24")))
-	w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.8/32"), sources("8.8.8.0/24")))
-	d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
+	w.must(record.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32"), sources("8.8.8.0/24", "9.9.9.0/24")))
+	w.must(record.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.8/32"), sources("8.8.8.0/24")))
+	d := w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
 		&inventory.ProtectedBlock{Name: "late", Kind: inventory.BlockResolver, Prefixes: pfxs("8.8.8.8/32")},
 	}})
-	if diff := cmp.Diff(&decide.ApplyPlan{Added: d.Plan.Added, LinksBefore: 4, LinksAfter: 4, Narrowed: []policy.MitigationID{1}, Ended: []policy.MitigationID{2}, GivesUp: []string{
+	if diff := cmp.Diff(&decide.ApplyPlan{Added: d.Plan.Added, LinksBefore: 4, LinksAfter: 4, Narrowed: []record.MitigationID{1}, Ended: []record.MitigationID{2}, GivesUp: []string{
 		"M1 leaves out 2 matches by source, since the source overlaps protected space now: what comes from there passes",
 		"M2 ends (every source prefix now overlaps protected space) and leaves 1 address (100 %) without protection, 198.51.100.8: what it kept back there passes at any rate",
 	}}, d.Plan, comparePrefixes(), withoutDifferences()); diff != "" {
@@ -259,15 +260,15 @@ func TestRecomputedRulesStayWithinRouterLimit(t *testing.T) {
 	w := newWorld(t)
 	req := discard("203.0.112.0/24")
 	req.Groups = []string{"transit"}
-	w.must(policy.Mitigated, reason.Started, req)
+	w.must(record.Mitigated, reason.Started, req)
 	other := discard("198.51.100.128/25")
 	other.Groups = []string{"transit"}
-	w.must(policy.Mitigated, reason.Started, other) // 6 rules, so 7 of 16 are in use
+	w.must(record.Mitigated, reason.Started, other) // 6 rules, so 7 of 16 are in use
 	if got := w.s.RouteCount(wanted.FlowSpec, flowspec.IPv4, "transit"); got != 7 {
 		t.Fatalf("before the apply: got %d rules, want 7", got)
 	}
 	// Two protected addresses split the /24 of M1 into 14 prefixes, but only 10 fit.
-	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
+	w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
 		&inventory.ProtectedBlock{Name: "late", Kind: inventory.BlockCustomerEdge, Prefixes: pfxs("203.0.112.1/32", "203.0.112.129/32")},
 	}})
 	if got := w.s.RouteCount(wanted.FlowSpec, flowspec.IPv4, "transit"); got != 16 {
@@ -285,13 +286,13 @@ func TestRouterLimitBelowActiveRulesIsRefused(t *testing.T) {
 	w := newWorld(t)
 	req := discard("203.0.112.0/22")
 	req.Groups = []string{"transit"}
-	w.must(policy.Mitigated, reason.Started, req)
+	w.must(record.Mitigated, reason.Started, req)
 	// Without the protected block and lab-b, the /22 takes 6 rules. A max_prefix of 7 permits 5.
 	small := router("transit-1", "transit", "127.0.0.13", 7, flowspec.IPv4)
-	d := w.must(policy.Refused, reason.RouterBudget, &decide.ApplyRequest{Documents: []inventory.Document{small}})
+	d := w.must(record.Refused, reason.RouterBudget, &decide.ApplyRequest{Documents: []inventory.Document{small}})
 	expectText(t, d.Verdict.Reason, "router transit-1 ", "would have 6 active rules", "its limit of 5 (80 % of its max-prefix 7)")
 	w.decide(&decide.WithdrawAllRequest{})
-	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{small}})
+	w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{small}})
 }
 
 // TestEachLifecycleOperationUpdatesStoredMitigation checks that renewing and extending a mitigation
@@ -299,9 +300,9 @@ func TestRouterLimitBelowActiveRulesIsRefused(t *testing.T) {
 // cause.
 func TestEachLifecycleOperationUpdatesStoredMitigation(t *testing.T) {
 	w := newWorld(t)
-	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
-	w.must(policy.Mitigated, reason.Started, discard("198.51.100.9/32"))
-	expires := func(id policy.MitigationID, want time.Duration) {
+	w.must(record.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
+	w.must(record.Mitigated, reason.Started, discard("198.51.100.9/32"))
+	expires := func(id record.MitigationID, want time.Duration) {
 		t.Helper()
 		if got := w.mitigation(id).Expires.Sub(noon()); got != want {
 			t.Errorf("M%d expires after %s, want %s", id, got, want)
@@ -313,25 +314,25 @@ func TestEachLifecycleOperationUpdatesStoredMitigation(t *testing.T) {
 	// M1 is renewed only after more than half of its lifetime. The repeated ID, the manual M2 and
 	// the unknown M77 cause no further change.
 	w.now = noon().Add(15 * time.Minute)
-	w.must(policy.Observed, reason.NothingToDo, &decide.RenewRequest{IDs: []policy.MitigationID{1}})
+	w.must(record.Observed, reason.NothingToDo, &decide.RenewRequest{IDs: []record.MitigationID{1}})
 	w.now = noon().Add(16 * time.Minute)
-	d := w.must(policy.Mitigated, reason.Renewed, &decide.RenewRequest{IDs: []policy.MitigationID{1, 1, 2, 77}})
+	d := w.must(record.Mitigated, reason.Renewed, &decide.RenewRequest{IDs: []record.MitigationID{1, 1, 2, 77}})
 	if len(d.Changes) != 1 {
 		t.Errorf("renewal made %d changes, want 1", len(d.Changes))
 	}
 	expires(1, 46*time.Minute)
 	// An extension counts from now, so it can also shorten a mitigation.
-	w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 2, Lifetime: 24 * time.Hour})
+	w.must(record.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 2, Lifetime: 24 * time.Hour})
 	expires(2, 24*time.Hour+16*time.Minute)
-	w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 2, Lifetime: time.Minute})
+	w.must(record.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 2, Lifetime: time.Minute})
 	expires(2, 17*time.Minute)
 	w.now = noon().Add(17 * time.Minute)
-	d = w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
-	if m := w.mitigation(2); len(d.Changes) != 1 || m.End != policy.EndExpired || !m.EndedAt.Equal(w.now) || m.Phase != policy.Over {
+	d = w.must(record.Ended, reason.Expired, &decide.ExpireRequest{})
+	if m := w.mitigation(2); len(d.Changes) != 1 || m.End != record.EndExpired || !m.EndedAt.Equal(w.now) || m.Phase != record.Over {
 		t.Errorf("expiry made %d changes, M2 = %+v, want 1 change and M2 ended now with EndExpired", len(d.Changes), m)
 	}
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
-	if m := w.mitigation(1); m.End != policy.EndWithdrawn || m.EndedBy != "operator/alice" || m.EndNote != "ticket 4711" {
+	w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+	if m := w.mitigation(1); m.End != record.EndWithdrawn || m.EndedBy != "operator/alice" || m.EndNote != "ticket 4711" {
 		t.Errorf("M1 = %+v, want withdrawn by operator/alice with note \"ticket 4711\"", m)
 	}
 	if n := len(slices.Collect(w.s.Active())); n != 0 {

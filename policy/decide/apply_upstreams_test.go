@@ -5,10 +5,10 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // edgeAndUpstreamDocs returns an edge router and an upstream provider that is reached through it.
@@ -42,9 +42,9 @@ func TestApplyPlanWarnsAboutUpstreamDocuments(t *testing.T) {
 	}
 	// Delete the upstream, docs[1], which leaves its router unused. Then delete the router,
 	// docs[0].
-	d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Deletes: []inventory.DocumentRef{docs[1].Ref()}})
+	d := w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Deletes: []inventory.DocumentRef{docs[1].Ref()}})
 	expectText(t, reason.Reason{Text: d.Plan.Cautions[0]}, "router edge1-upstream has carries: upstream but receives no routes")
-	if d = w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Deletes: []inventory.DocumentRef{docs[0].Ref()}}); len(d.Plan.GroupsGone) > 0 {
+	if d = w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Deletes: []inventory.DocumentRef{docs[0].Ref()}}); len(d.Plan.GroupsGone) > 0 {
 		t.Errorf("after deleting the upstream router: Plan.GroupsGone = %q, want none", d.Plan.GroupsGone)
 	}
 }

@@ -5,8 +5,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestEquivalentMatchStartsNoSecondMitigation checks that matches are canonicalized: a manual
@@ -20,12 +20,12 @@ func TestEquivalentMatchStartsNoSecondMitigation(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			const host = "198.51.100.7/32"
 			w := newWorld(t)
-			m := w.must(policy.Mitigated, reason.Started, withMatch(t, discard(host), row.first)).Mitigations[0]
+			m := w.must(record.Mitigated, reason.Started, withMatch(t, discard(host), row.first)).Mitigations[0]
 			if diff := cmp.Diff([]string{"dst " + host + " " + row.rule + " => discard"}, ruleStrings(m.Rules)); diff != "" {
 				t.Errorf("rules (-want +got):\n%s", diff)
 			}
 			again := w.decide(withMatch(t, discard(host), row.second))
-			if again.Verdict.Kind == policy.Mitigated || w.s.ActiveCount() != 1 {
+			if again.Verdict.Kind == record.Mitigated || w.s.ActiveCount() != 1 {
 				t.Errorf("second request: verdict = %v with %d active mitigations, want no start and 1", again.Verdict, w.s.ActiveCount())
 			}
 		})

@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestCertificateRevocationIsValidatedAndStored checks that a revocation needs LevelDefence,
@@ -19,8 +19,8 @@ func TestCertificateRevocationIsValidatedAndStored(t *testing.T) {
 	}
 	w := newWorld(t)
 	// "0A:1F" and "0xa1f" are two spellings of the serial number a1f.
-	w.must(policy.Ended, reason.CertificateRevoked, revoke("0A:1F"))
-	w.must(policy.Merged, reason.Unchanged, revoke("0xa1f"))
+	w.must(record.Ended, reason.CertificateRevoked, revoke("0A:1F"))
+	w.must(record.Merged, reason.Unchanged, revoke("0xa1f"))
 	s := restored(t, w.s)
 	if !s.CertificateRevoked("operator/dave", "a1f") || s.Digest() != w.s.Digest() {
 		t.Errorf("restored state: CertificateRevoked(operator/dave, a1f) = %t, same digest = %t, want both true",
@@ -42,7 +42,7 @@ func TestCertificateRevocationIsValidatedAndStored(t *testing.T) {
 func FuzzParseSerial(f *testing.F) {
 	f.Add("00:0A:1f")
 	f.Fuzz(func(t *testing.T, text string) {
-		if serial, ok := policy.ParseSerial(text); ok {
+		if serial, ok := record.ParseSerial(text); ok {
 			if n, ok := new(big.Int).SetString(serial, 16); !ok || n.Text(16) != serial {
 				t.Errorf("ParseSerial(%q) = %q, want canonical lower-case hexadecimal", text, serial)
 			}

@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // The strength of an action is expressed as a number, and lower is stronger. A discard is 0. Next
@@ -96,10 +97,10 @@ func (w *world) requested(group string, p *flowspec.Packet) (strongest, promised
 
 // inShortfall reports whether the packet p belongs to traffic for which a rule of m is recorded as
 // not enforced. If a stricter rate limit covers the rule, that limit is checked too.
-func (w *world) inShortfall(m *policy.Mitigation, rule flowspec.Match, p *flowspec.Packet) bool {
-	return slices.ContainsFunc(m.Overlaps, func(o policy.Overlap) bool {
-		return o.Rule.Match.Equal(rule) && (o.Kind == policy.OverlapWithheld || o.Kind == policy.OverlapShadowed && o.Via.Matches(p) ||
-			o.Kind == policy.OverlapCovered && w.inShortfall(w.mitigation(o.With), o.Via, p))
+func (w *world) inShortfall(m *record.Mitigation, rule flowspec.Match, p *flowspec.Packet) bool {
+	return slices.ContainsFunc(m.Overlaps, func(o record.Overlap) bool {
+		return o.Rule.Match.Equal(rule) && (o.Kind == record.OverlapWithheld || o.Kind == record.OverlapShadowed && o.Via.Matches(p) ||
+			o.Kind == record.OverlapCovered && w.inShortfall(w.mitigation(o.With), o.Via, p))
 	})
 }
 
@@ -174,7 +175,7 @@ func (o *overlapScenario) request() decide.Request {
 	r := o.r
 	o.by, o.seq = "operator/alice", o.seq+1
 	targets := []netip.Prefix{o.prefix(anyOf(r, 1, 2, 9), anyOf(r, 0, 0, 1, 3, 4))}
-	id, name := policy.MitigationID(1+r.IntN(int(o.s.NextID()))), fmt.Sprint("a", r.IntN(6))
+	id, name := record.MitigationID(1+r.IntN(int(o.s.NextID()))), fmt.Sprint("a", r.IntN(6))
 	if o.hasScrubber && r.IntN(3) == 0 {
 		return o.scrubberEvent(id)
 	}
@@ -202,7 +203,7 @@ func (o *overlapScenario) request() decide.Request {
 	return &decide.ExpireRequest{}
 }
 
-func (o *overlapScenario) scrubberEvent(id policy.MitigationID) decide.Request {
+func (o *overlapScenario) scrubberEvent(id record.MitigationID) decide.Request {
 	switch o.r.IntN(8) {
 	case 0:
 		return &decide.ChangeRequest{ID: id, Action: attack.Scrub("dc1"), AtOnce: "test"}
@@ -211,14 +212,14 @@ func (o *overlapScenario) scrubberEvent(id policy.MitigationID) decide.Request {
 	case 2:
 		return o.healthChecks("timeout", time.Minute)
 	}
-	return o.healthChecks("", time.Hour, policy.DiversionRate{ID: id, Rate: anyOf(o.r, gbps, 6*gbps, 20*gbps)})
+	return o.healthChecks("", time.Hour, record.DiversionRate{ID: id, Rate: anyOf(o.r, gbps, 6*gbps, 20*gbps)})
 }
 
 // checkScrubber checks that no traffic is redirected to an unusable scrubber, that its load stays
 // within its capacity, and that a policy's mitigation is never left without rules.
 func (o *overlapScenario) checkScrubber(seen map[string]int) {
 	report := o.scrubberReport()
-	usable := report.State == policy.ScrubberUp || report.State == policy.ScrubberFull
+	usable := report.State == record.ScrubberUp || report.State == record.ScrubberFull
 	if report.Load > 10*gbps {
 		o.t.Fatalf("scrubber report = %+v, want a load of at most 10Gbps", report)
 	}
@@ -232,7 +233,7 @@ func (o *overlapScenario) checkScrubber(seen map[string]int) {
 		for step := range m.InForce {
 			redirects = redirects || step.Action.Scrubber != "" && len(step.Rules) > 0
 		}
-		if redirects != (m.FallbackText() == "") || len(m.Rules) == 0 && m.Step >= 0 && m.Origin == policy.FromPolicy {
+		if redirects != (m.FallbackText() == "") || len(m.Rules) == 0 && m.Step >= 0 && m.Origin == record.FromPolicy {
 			o.t.Fatalf("M%d has rules %v and fallback text %q, want the text exactly if it does not redirect, and rules if a policy started it", m.ID, m.Rules, m.FallbackText())
 		}
 		text, _, _ := strings.Cut(m.FallbackText(), " ")
@@ -253,7 +254,7 @@ func (o *overlapScenario) step(seen map[string]int) {
 		o.checkScrubber(seen)
 		escalates = false // a discard may be followed by the scrubber
 	}
-	adds := starts || escalates || signals && d.Verdict.Kind == policy.Mitigated && len(d.Mitigations) == 1
+	adds := starts || escalates || signals && d.Verdict.Kind == record.Mitigated && len(d.Mitigations) == 1
 	named := strings.Contains(d.Verdict.Reason.Text, "only partly enforced")
 	for m := range o.s.Active() {
 		seen["kept"] += len(m.Kept)
@@ -342,7 +343,7 @@ func TestPropertyOverlapsGetStrongestAction(t *testing.T) {
 		}
 	}
 	// "kept" counts earlier escalation steps that stay in force, and "kind N" counts each kind of
-	// policy.Overlap. The scrubber cases are named after the first word of the fallback text.
+	// record.Overlap. The scrubber cases are named after the first word of the fallback text.
 	for _, what := range []string{"kept", "kind 1", "kind 2", "kind 3", "kind 4", "scrubber ", "scrubber falls", "scrubber suspended,"} {
 		if seen[what] == 0 {
 			t.Errorf("case %q occurred in no scenario, want at least one", what)

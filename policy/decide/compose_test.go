@@ -12,14 +12,15 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // worldAt returns a world at the given cluster level that has only the given documents.
 func worldAt(t testing.TB, level policy.Level, docs ...inventory.Document) *world {
 	t.Helper()
 	w := &world{t: t, s: policy.NewState(), now: noon(), by: "operator/alice"}
-	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: level})
-	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: docs})
+	w.must(record.Merged, reason.Finalized, &decide.FinalizeRequest{Level: level})
+	w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: docs})
 	return w
 }
 
@@ -52,7 +53,7 @@ func (w *world) ruleRequest(text string) *decide.StartRequest {
 
 func (w *world) startRule(text string) decide.Decision {
 	w.t.Helper()
-	return w.must(policy.Mitigated, reason.Started, w.ruleRequest(text))
+	return w.must(record.Mitigated, reason.Started, w.ruleRequest(text))
 }
 
 // expectTable checks the FlowSpec rules of the router group "edge", in the order in which a router
@@ -109,7 +110,7 @@ func TestOverlappingMitigationsComposeInAnyOrder(t *testing.T) {
 				w.startRule(started[0])
 				expectText(t, notesOf(w.startRule(started[1]).Mitigations[0]), "overlaps M1")
 				w.expectTable(row.want...)
-				w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: policy.MitigationID(ends + 1)})
+				w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: record.MitigationID(ends + 1)})
 				w.expectTable(started[1-ends])
 			})
 		}
@@ -120,9 +121,9 @@ func TestOverlappingMitigationsComposeInAnyOrder(t *testing.T) {
 // still rate-limited after a wider manual discard has been started and withdrawn.
 func TestRateLimitReturnsAfterDiscardIsWithdrawn(t *testing.T) {
 	w := worldAt(t, policy.LevelMax, oneRouterDocs(100)...)
-	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
+	w.must(record.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
 	w.startRule("dst 198.51.100.0/25 => discard")
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 2})
+	w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 2})
 	w.expectTable(floodRule)
 }
 
@@ -136,7 +137,7 @@ func TestRateLimitCoveredByStricterOneGetsSingleNote(t *testing.T) {
 		if r.Targets = append(r.Targets, pfx("198.51.100.9/32")); rate > 1e6 {
 			r.Match = udp(t, 53)
 		}
-		w.must(policy.Mitigated, reason.Started, r)
+		w.must(record.Mitigated, reason.Started, r)
 	}
 	expectEqual(t, "notes", []string{"rules that the stricter M1 covers are not advertised while it is active"}, w.mitigation(2).RouteNotes())
 }
@@ -147,7 +148,7 @@ func TestOverlapIsPartlyEnforcedOnFullRouter(t *testing.T) {
 	t.Run("a new limit does not weaken a discard", func(t *testing.T) {
 		w := worldAt(t, policy.LevelMax, oneRouterDocs(3)...)
 		w.startRule(scannerRule)
-		expectText(t, w.must(policy.Refused, reason.ShieldsStronger, w.ruleRequest(floodRule)).Verdict.Reason, "would weaken M1", "edge-1 has no room")
+		expectText(t, w.must(record.Refused, reason.ShieldsStronger, w.ruleRequest(floodRule)).Verdict.Reason, "would weaken M1", "edge-1 has no room")
 	})
 	t.Run("a running limit stays until there is room", func(t *testing.T) {
 		w := worldAt(t, policy.LevelMax, oneRouterDocs(3)...)
@@ -156,17 +157,17 @@ func TestOverlapIsPartlyEnforcedOnFullRouter(t *testing.T) {
 		w.expectTable(floodRule, scannerRule)
 		expectEqual(t, "code of the first event of M2", reason.PartlyEnforced, w.mitigation(2).History[0].Code)
 		expectEqual(t, "number of partly enforced mitigations", 1, len(slices.Collect(w.s.PartlyEnforced())))
-		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: oneRouterDocs(100)})
+		w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: oneRouterDocs(100)})
 		w.expectTable(overlapRule, floodRule, scannerRule)
 		expectEqual(t, "number of partly enforced mitigations after raising max_prefix", 0, len(slices.Collect(w.s.PartlyEnforced())))
 	})
 	t.Run("a customer's limit is withheld", func(t *testing.T) {
 		w := worldAt(t, policy.LevelMax, oneRouterDocs(100)...)
 		w.as("customer/uni-a/noc").startRule(floodRule)
-		w.as("operator/alice").must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: oneRouterDocs(3)})
+		w.as("operator/alice").must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: oneRouterDocs(3)})
 		expectText(t, w.startRule(scannerRule).Verdict.Reason, "M1 is only partly enforced")
 		w.expectTable(scannerRule)
-		w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 2})
+		w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 2})
 		w.expectTable(floodRule)
 	})
 }
@@ -177,8 +178,8 @@ func TestCustomerPacketRateYieldsToPolicyByteRate(t *testing.T) {
 	w := worldAt(t, policy.LevelMax, oneRouterDocs(100)...)
 	own := w.ruleRequest(floodRule)
 	own.Action = packetsOf(1000)
-	w.as("customer/uni-a/noc").must(policy.Mitigated, reason.Started, own)
-	d := w.as("detector/fnm-1").must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
+	w.as("customer/uni-a/noc").must(record.Mitigated, reason.Started, own)
+	d := w.as("detector/fnm-1").must(record.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
 	expectText(t, d.Verdict.Reason, "M1 is only partly enforced", "packet rate")
 	w.expectTable(floodRule)
 }
@@ -189,7 +190,7 @@ func TestCustomerCannotEndOperatorsRule(t *testing.T) {
 	w := worldAt(t, policy.LevelMax, oneRouterDocs(100)...)
 	w.as("customer/uni-a/noc").startRule(scannerRule)
 	w.as("operator/alice").startRule(scannerRule)
-	w.as("customer/uni-a/noc").must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+	w.as("customer/uni-a/noc").must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 	w.expectTable(scannerRule)
 	expectText(t, w.startRule(floodRule).Verdict.Reason, "the stronger action applies")
 }
@@ -204,7 +205,7 @@ func TestOverlapRuleStaysAtCanaryDuringTrial(t *testing.T) {
 	w.startRule("dst 198.51.100.0/25 len 468 => discard")
 	expectEqual(t, "withheld from edge-2", 2, len(w.s.Wanted(policy.WantedInput{}).Set.Withheld))
 	w.asNode(func() {
-		w.must(policy.Mitigated, reason.CanaryAccepted, &decide.CanaryRequest{ID: 2, Router: "edge-1", Accepted: true})
+		w.must(record.Mitigated, reason.CanaryAccepted, &decide.CanaryRequest{ID: 2, Router: "edge-1", Accepted: true})
 	})
 	expectEqual(t, "withheld from edge-2", 0, len(w.s.Wanted(policy.WantedInput{}).Set.Withheld))
 	w.expectTable("dst 198.51.100.7/32 proto udp len 468 => discard", floodRule, "dst 198.51.100.0/25 len 468 => discard")
@@ -214,15 +215,15 @@ func TestOverlapRuleStaysAtCanaryDuringTrial(t *testing.T) {
 // remaining attack's target after the hold-down time, without a further report.
 func TestMitigationNarrowsAfterWiderAttackEnds(t *testing.T) {
 	w := worldAt(t, policy.LevelMax, oneRouterDocs(100)...)
-	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("wide", "198.51.100.0/26"))
-	w.must(policy.Merged, reason.Merged, udpFloodOn("one", "198.51.100.7/32"))
-	w.must(policy.Ended, reason.AttackOver, end("wide", 2))
+	w.must(record.Mitigated, reason.Mitigated, udpFloodOn("wide", "198.51.100.0/26"))
+	w.must(record.Merged, reason.Merged, udpFloodOn("one", "198.51.100.7/32"))
+	w.must(record.Ended, reason.AttackOver, end("wide", 2))
 	w.expectTable("dst 198.51.100.0/26 proto udp => rate 8Mbps")
 	w.now, _ = w.s.NextDue()
 	expectEqual(t, "time of the scheduled narrowing", noon().Add(5*time.Minute), w.now)
-	w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
+	w.must(record.Ended, reason.Expired, &decide.ExpireRequest{})
 	w.expectTable(floodRule)
-	w.must(policy.Observed, reason.NothingToDo, &decide.ExpireRequest{})
+	w.must(record.Observed, reason.NothingToDo, &decide.ExpireRequest{})
 }
 
 // TestMitigationNarrowsToLatestReportedTargets checks that a mitigation ends up on the targets of
@@ -278,8 +279,8 @@ func TestApplyPlanPredictsReplacementOfMitigation(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			w := worldAt(t, policy.LevelMax, oneRouterDocs(100)...)
 			report := udpFloodOn("a", "198.51.100.7/32")
-			w.must(policy.Mitigated, reason.Mitigated, report)
-			d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&row.policy}})
+			w.must(record.Mitigated, reason.Mitigated, report)
+			d := w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&row.policy}})
 			expectText(t, d.Verdict.Reason, row.plan)
 			expectEqual(t, "the plan names M1", row.plan != "", slices.ContainsFunc(d.Plan.Cautions, func(c string) bool { return c[:3] == "M1 " }))
 			report.Signal.Seq++
@@ -294,11 +295,11 @@ func TestApplyPlanWarnsOnlyAboutChangedCustomers(t *testing.T) {
 	clinics := &inventory.Policy{Name: "clinics", Priority: 9, Tags: []string{"clinic"}, Action: attack.Action{Kind: attack.Discard}}
 	other := &inventory.Customer{ID: "uni-b", Official: pfxs("198.18.0.0/24")}
 	w := worldAt(t, policy.LevelMax, append(oneRouterDocs(100), clinics, other)...)
-	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
-	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("b", "198.18.0.7/32"))
+	w.must(record.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
+	w.must(record.Mitigated, reason.Mitigated, udpFloodOn("b", "198.18.0.7/32"))
 	tagged := *other
 	tagged.Tags = []string{"clinic"}
-	d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&tagged}})
+	d := w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&tagged}})
 	var named []string
 	for _, caution := range d.Plan.Cautions {
 		named = append(named, caution[:2])

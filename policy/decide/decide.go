@@ -31,6 +31,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/overlap"
 	"github.com/tidegate/tidegate/policy/decide/internal/signal"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // Decide evaluates a request against a state. It is pure: the same state, request and entry give
@@ -93,7 +94,7 @@ func dispatch(s *policy.State, r Request, e policy.Entry) Decision {
 	case *MailedRequest:
 		return admin.RecordDelivery(s, r)
 	case *LeaseRequest:
-		return Decision{Verdict: policy.Verdict{Kind: policy.Observed, Reason: reason.Lease.Textf("the lease was recorded")}, Changes: []policy.Change{&policy.PutLease{}}}
+		return Decision{Verdict: record.Verdict{Kind: record.Observed, Reason: reason.Lease.Textf("the lease was recorded")}, Changes: []policy.Change{&policy.PutLease{}}}
 	}
 	return decideAdmin(s, r, e)
 }

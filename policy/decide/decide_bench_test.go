@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // largeWorld returns a network of the size for which the limits are designed: 2,000 customers with
@@ -33,7 +34,7 @@ func largeWorld(t testing.TB, active int) *world {
 	}
 	w := newWorld(t, docs...)
 	for i := range active {
-		w.must(policy.Mitigated, reason.Mitigated, signal(fmt.Sprint("n", i), 1, dns, []netip.Prefix{largeWorldTarget(i)}))
+		w.must(record.Mitigated, reason.Mitigated, signal(fmt.Sprint("n", i), 1, dns, []netip.Prefix{largeWorldTarget(i)}))
 	}
 	return w
 }
@@ -69,7 +70,7 @@ func BenchmarkDecideNew(b *testing.B) {
 		begin := time.Now()
 		d := decide.Decide(w.s, req, e)
 		took = append(took, time.Since(begin))
-		if d.Verdict.Kind != policy.Mitigated {
+		if d.Verdict.Kind != record.Mitigated {
 			b.Fatalf("verdict = %+v, want Mitigated", d.Verdict)
 		}
 	}
@@ -90,7 +91,7 @@ func BenchmarkDecideOneCustomer(b *testing.B) {
 			})
 		begin := time.Now()
 		for i := range n {
-			w.must(policy.Mitigated, reason.Mitigated, signal(fmt.Sprint("n", i), 1, dns, pfxs(fmt.Sprintf("20.0.%d.%d/32", i/250, i%250))))
+			w.must(record.Mitigated, reason.Mitigated, signal(fmt.Sprint("n", i), 1, dns, pfxs(fmt.Sprintf("20.0.%d.%d/32", i/250, i%250))))
 		}
 		all := time.Since(begin)
 		target := pfxs("20.0.200.7/32")
@@ -109,7 +110,7 @@ func BenchmarkDecideOneCustomer(b *testing.B) {
 					begin := time.Now()
 					d := decide.Decide(w.s, row.req, e)
 					took = append(took, time.Since(begin))
-					if d.Verdict.Kind != policy.Mitigated {
+					if d.Verdict.Kind != record.Mitigated {
 						b.Fatalf("verdict = %+v, want Mitigated", d.Verdict)
 					}
 				}
@@ -124,13 +125,13 @@ func BenchmarkDecideOneCustomer(b *testing.B) {
 // address.
 func BenchmarkDecideCarpet(b *testing.B) {
 	w := largeWorld(b, 1000)
-	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
+	w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
 		&inventory.ProtectedBlock{Name: "ce", Kind: inventory.BlockCustomerEdge, Prefixes: pfxs("20.31.1.77/32")},
 	}})
 	e := policy.Entry{At: noon(), By: "leader/n1"}
 	req := signal("x", 1, attack.VectorCarpetBombing, pfxs("20.31.0.0/22"))
 	for b.Loop() {
-		if d := decide.Decide(w.s, req, e); d.Verdict.Kind != policy.Mitigated {
+		if d := decide.Decide(w.s, req, e); d.Verdict.Kind != record.Mitigated {
 			b.Fatalf("verdict = %+v, want Mitigated", d.Verdict)
 		}
 	}
@@ -142,7 +143,7 @@ func BenchmarkDecideMerge(b *testing.B) {
 	e := policy.Entry{At: noon(), By: "leader/n1"}
 	req := signal("x", 1, dns, []netip.Prefix{largeWorldTarget(5)})
 	for b.Loop() {
-		if d := decide.Decide(w.s, req, e); d.Verdict.Kind != policy.Merged {
+		if d := decide.Decide(w.s, req, e); d.Verdict.Kind != record.Merged {
 			b.Fatalf("verdict = %+v, want Merged", d.Verdict)
 		}
 	}
@@ -178,10 +179,10 @@ func manyPolicies() []inventory.Document {
 // active mitigation covers, with 200 other policies present.
 func BenchmarkDecideMergeManyPolicies(b *testing.B) {
 	w := largeWorld(b, 0)
-	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: manyPolicies(), Prune: false})
+	w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: manyPolicies(), Prune: false})
 	measured := func(s *attack.Signal) { s.BitsPerSecond, s.PacketsPerSecond, s.Confidence = 1e9, 1e5, 0.9 }
 	for i := range 1000 {
-		w.must(policy.Mitigated, reason.Mitigated, signal(fmt.Sprint("n", i), 1, dns, []netip.Prefix{largeWorldTarget(i)}, measured))
+		w.must(record.Mitigated, reason.Mitigated, signal(fmt.Sprint("n", i), 1, dns, []netip.Prefix{largeWorldTarget(i)}, measured))
 	}
 	e := policy.Entry{At: noon(), By: "leader/n1"}
 	var took []time.Duration
@@ -195,7 +196,7 @@ func BenchmarkDecideMergeManyPolicies(b *testing.B) {
 		begin := time.Now()
 		d := decide.Decide(w.s, req, e)
 		took = append(took, time.Since(begin))
-		if d.Verdict.Kind != policy.Merged {
+		if d.Verdict.Kind != record.Merged {
 			b.Fatalf("verdict = %+v, want Merged", d.Verdict)
 		}
 	}
@@ -219,7 +220,7 @@ func BenchmarkDecideRepetition(b *testing.B) {
 func BenchmarkDecideApply(b *testing.B) {
 	w := largeWorld(b, 0)
 	for i := range 1000 {
-		w.must(policy.Mitigated, reason.Mitigated, signal(fmt.Sprint("w", i), 1, dns, pfxs(fmt.Sprintf("20.%d.%d.0/24", i/64, i%64*4))))
+		w.must(record.Mitigated, reason.Mitigated, signal(fmt.Sprint("w", i), 1, dns, pfxs(fmt.Sprintf("20.%d.%d.0/24", i/64, i%64*4))))
 	}
 	var docs []inventory.Document
 	link := 0
@@ -230,7 +231,7 @@ func BenchmarkDecideApply(b *testing.B) {
 	}
 	e := policy.Entry{At: noon(), By: "operator/alice"}
 	for b.Loop() {
-		if d := decide.Decide(w.s, &decide.ApplyRequest{Documents: docs}, e); d.Verdict.Kind != policy.Mitigated || len(d.Plan.Narrowed) != 1000 {
+		if d := decide.Decide(w.s, &decide.ApplyRequest{Documents: docs}, e); d.Verdict.Kind != record.Mitigated || len(d.Plan.Narrowed) != 1000 {
 			b.Fatalf("verdict = %+v, want Mitigated with 1000 mitigations narrowed", d.Verdict)
 		}
 	}
@@ -261,7 +262,7 @@ func TestDecideIsPure(t *testing.T) {
 		},
 		func() decide.Request { return &decide.WithdrawAllRequest{} },
 		func() decide.Request { return &decide.ExtendRequest{ID: 3, Lifetime: time.Minute} },
-		func() decide.Request { return &decide.RenewRequest{IDs: []policy.MitigationID{5, 3}} },
+		func() decide.Request { return &decide.RenewRequest{IDs: []record.MitigationID{5, 3}} },
 		func() decide.Request { return &decide.ExpireRequest{} },
 		func() decide.Request {
 			return &decide.ApplyRequest{Documents: []inventory.Document{moved}, AllowRemovals: 3}

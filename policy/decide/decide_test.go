@@ -17,6 +17,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 func pfx(s string) netip.Prefix { return netip.MustParsePrefix(s) }
@@ -36,11 +37,11 @@ func noon() time.Time { return time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC) }
 type world struct {
 	t     testing.TB
 	s     *policy.State
-	index policy.Index
+	index record.Index
 	now   time.Time
-	by    policy.Principal
+	by    record.Principal
 	// outbound is the check of the outbound flows that the next requests are decided with.
-	outbound *policy.OutboundCheck
+	outbound *record.OutboundCheck
 }
 
 // decide calls Decide for r at the world's time and applies the resulting changes. It fails the
@@ -49,7 +50,7 @@ func (w *world) decide(r decide.Request) decide.Decision {
 	w.t.Helper()
 	e := policy.Entry{Index: w.index + 1, At: w.now, By: w.by, Reason: "ticket 4711", Outbound: w.outbound}
 	d := decide.Decide(w.s, r, e)
-	if d.Verdict.Kind == policy.Refused && len(d.Changes) > 0 {
+	if d.Verdict.Kind == record.Refused && len(d.Changes) > 0 {
 		w.t.Fatalf("refusal has %d changes, want 0: %s", len(d.Changes), d.Verdict.Reason.Text)
 	}
 	if len(d.Changes) == 0 {
@@ -74,7 +75,7 @@ func (w *world) decide(r decide.Request) decide.Decision {
 
 // clearNewIndexes returns a copy of the stored events in which Index is 0 wherever it is 0 in the
 // decided events. Apply assigns those indexes, so they must not be compared.
-func clearNewIndexes(decided, stored []policy.Event) []policy.Event {
+func clearNewIndexes(decided, stored []record.Event) []record.Event {
 	out := slices.Clone(stored)
 	for i := range min(len(out), len(decided)) {
 		if decided[i].Index == 0 {
@@ -85,7 +86,7 @@ func clearNewIndexes(decided, stored []policy.Event) []policy.Event {
 }
 
 // must calls decide, and fails the test unless the verdict has the given kind and reason code.
-func (w *world) must(kind policy.VerdictKind, code reason.Code, r decide.Request) decide.Decision {
+func (w *world) must(kind record.VerdictKind, code reason.Code, r decide.Request) decide.Decision {
 	w.t.Helper()
 	d := w.decide(r)
 	if d.Verdict.Kind != kind || d.Verdict.Reason.Code != code {
@@ -96,25 +97,25 @@ func (w *world) must(kind policy.VerdictKind, code reason.Code, r decide.Request
 }
 
 // verdictName returns the name of a verdict kind for failure messages.
-func verdictName(kind policy.VerdictKind) string {
-	return nameOrUnknown(kind, map[policy.VerdictKind]string{
-		policy.Mitigated:      "Mitigated",
-		policy.Merged:         "Merged",
-		policy.Observed:       "Observed",
-		policy.Ended:          "Ended",
-		policy.Refused:        "Refused",
-		policy.Retry:          "Retry",
-		policy.AwaitsApproval: "AwaitsApproval",
+func verdictName(kind record.VerdictKind) string {
+	return nameOrUnknown(kind, map[record.VerdictKind]string{
+		record.Mitigated:      "Mitigated",
+		record.Merged:         "Merged",
+		record.Observed:       "Observed",
+		record.Ended:          "Ended",
+		record.Refused:        "Refused",
+		record.Retry:          "Retry",
+		record.AwaitsApproval: "AwaitsApproval",
 	})
 }
 
 // phaseName returns the name of a mitigation's phase for failure messages.
-func phaseName(phase policy.Phase) string {
-	return nameOrUnknown(phase, map[policy.Phase]string{
-		policy.Active:  "Active",
-		policy.Over:    "Over",
-		policy.Pending: "Pending",
-		policy.Ending:  "Ending",
+func phaseName(phase record.Phase) string {
+	return nameOrUnknown(phase, map[record.Phase]string{
+		record.Active:  "Active",
+		record.Over:    "Over",
+		record.Pending: "Pending",
+		record.Ending:  "Ending",
 	})
 }
 
@@ -126,7 +127,7 @@ func nameOrUnknown[T comparable](value T, names map[T]string) string {
 	return "unknown"
 }
 
-func (w *world) mitigation(id policy.MitigationID) *policy.Mitigation {
+func (w *world) mitigation(id record.MitigationID) *record.Mitigation {
 	w.t.Helper()
 	m, ok := w.s.Mitigation(id)
 	if !ok {

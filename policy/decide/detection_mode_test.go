@@ -8,6 +8,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestDetectionModeOverridesSurviveApplies checks a customer's effective detection mode through a
@@ -50,9 +51,9 @@ func TestDetectionModeOverridesSurviveApplies(t *testing.T) {
 		{"the network's document does not undo that override", detector("c", live), observe},
 	} {
 		if _, isCommand := step.request.(*decide.SetModeRequest); isCommand {
-			w.must(policy.Merged, reason.ModeSet, step.request)
+			w.must(record.Merged, reason.ModeSet, step.request)
 		} else {
-			w.must(policy.Mitigated, reason.Applied, step.request)
+			w.must(record.Mitigated, reason.Applied, step.request)
 		}
 		restored, err := policy.Restore(func(yield func(policy.Record, error) bool) {
 			w.s.Records()(func(r policy.Record) bool { return yield(r, nil) })
@@ -63,7 +64,7 @@ func TestDetectionModeOverridesSurviveApplies(t *testing.T) {
 		c, _ := restored.Customer("pilot")
 		expectEqual(t, step.name, step.want, cmp.Or(restored.CustomerMode(c), restored.DetectorMode("flows")))
 	}
-	w.must(policy.Refused, reason.UnknownCustomer, &decide.SetModeRequest{Mode: live, Customers: []string{"pilot", "typo"}})
-	w.must(policy.Refused, reason.Malformed, &decide.SetModeRequest{Mode: live})
-	w.must(policy.Refused, reason.Malformed, &decide.SetModeRequest{Mode: "on", All: true})
+	w.must(record.Refused, reason.UnknownCustomer, &decide.SetModeRequest{Mode: live, Customers: []string{"pilot", "typo"}})
+	w.must(record.Refused, reason.Malformed, &decide.SetModeRequest{Mode: live})
+	w.must(record.Refused, reason.Malformed, &decide.SetModeRequest{Mode: "on", All: true})
 }

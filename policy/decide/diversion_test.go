@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // centre returns a scrubbing centre for the given prefixes, which the router divert-1 reaches.
@@ -48,7 +49,7 @@ func diversionPolicy(mode inventory.Mode) *inventory.Policy {
 // centre's router alone, and that the route stays until the mitigation of its last victim ends.
 func TestDiversionWidensTargetAndIsShared(t *testing.T) {
 	w := diversionWorld(t)
-	m := w.must(policy.Mitigated, reason.Started, upstreamRequest("centre", "100.64.0.7/32")).Mitigations[0]
+	m := w.must(record.Mitigated, reason.Started, upstreamRequest("centre", "100.64.0.7/32")).Mitigations[0]
 	expectEqual(t, "destinations", pfxs("100.64.0.0/24"), m.Cut.Pieces)
 	expectEqual(t, "lifetime", 4*time.Hour, m.Lifetime)
 	expectEqual(t, "action", "divert to centre", m.Action.String())
@@ -57,11 +58,11 @@ func TestDiversionWidensTargetAndIsShared(t *testing.T) {
 	expectText(t, notesOf(m), "this diverts all traffic to 100.64.0.0/24", "can lose traffic for minutes", "ROA is not checked")
 
 	// The same request starts nothing. A second victim in the /24 gets M2, which shares the route.
-	w.must(policy.Merged, reason.AlreadyActive, upstreamRequest("centre", "100.64.0.7/32"))
-	w.must(policy.Mitigated, reason.Started, upstreamRequest("centre", "100.64.0.8/32"))
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+	w.must(record.Merged, reason.AlreadyActive, upstreamRequest("centre", "100.64.0.7/32"))
+	w.must(record.Mitigated, reason.Started, upstreamRequest("centre", "100.64.0.8/32"))
+	w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 	expectEqual(t, "routes of the second victim", "100.64.0.0 at divert-1: centre", upstreamRoutes(w.s))
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 2})
+	w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 2})
 	expectEqual(t, "routes without a victim", "", upstreamRoutes(w.s))
 }
 
@@ -71,10 +72,10 @@ func TestAdjacentDivertedPrefixesStaySeparate(t *testing.T) {
 	sg := *policy.NewState().Safeguards()
 	sg.ApprovalAddresses = 600
 	w := diversionWorld(t, &sg)
-	w.must(policy.AwaitsApproval, reason.AwaitsApproval, upstreamRequest("centre", "100.64.0.0/23"))
+	w.must(record.AwaitsApproval, reason.AwaitsApproval, upstreamRequest("centre", "100.64.0.0/23"))
 	expectText(t, w.mitigation(1).Awaits.Why, "ROA is not checked")
-	w.as("approver/bob").must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 1})
-	w.as("operator/alice").must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ExtendRequest{ID: 1, Lifetime: 8 * time.Hour})
+	w.as("approver/bob").must(record.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 1})
+	w.as("operator/alice").must(record.AwaitsApproval, reason.AwaitsApproval, &decide.ExtendRequest{ID: 1, Lifetime: 8 * time.Hour})
 	expectEqual(t, "routes", "100.64.0.0 at divert-1: centre; 100.64.1.0 at divert-1: centre", upstreamRoutes(w.s))
 }
 
@@ -99,9 +100,9 @@ func TestInvalidDiversionsAreRefused(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := diversionWorld(t)
-			w.must(policy.Mitigated, reason.Applied, applyOf(divertedCustomer("100.64.1.252/31")))
+			w.must(record.Mitigated, reason.Applied, applyOf(divertedCustomer("100.64.1.252/31")))
 			d := w.decide(row.request)
-			expectEqual(t, "verdict", policy.Refused, d.Verdict.Kind)
+			expectEqual(t, "verdict", record.Refused, d.Verdict.Kind)
 			expectText(t, d.Verdict.Reason, row.text)
 		})
 	}
@@ -125,8 +126,8 @@ func TestDocumentChangeEndsDiversion(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := diversionWorld(t)
-			w.must(policy.Mitigated, reason.Started, upstreamRequest("centre", "100.64.0.7/32"))
-			w.must(policy.Mitigated, reason.Applied, applyOf(row.docs...))
+			w.must(record.Mitigated, reason.Started, upstreamRequest("centre", "100.64.0.7/32"))
+			w.must(record.Mitigated, reason.Applied, applyOf(row.docs...))
 			expectEqual(t, "routes", "", upstreamRoutes(w.s))
 			expectText(t, reason.Reason{Text: w.mitigation(1).EndNote}, row.note)
 		})
@@ -161,7 +162,7 @@ func TestUnsafeScrubbingCentresAreRefused(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			d := diversionWorld(t).decide(applyOf(row.doc))
-			expectEqual(t, "verdict", policy.Refused, d.Verdict.Kind)
+			expectEqual(t, "verdict", record.Refused, d.Verdict.Kind)
 			expectText(t, d.Verdict.Reason, row.text)
 		})
 	}
@@ -171,30 +172,30 @@ func TestUnsafeScrubbingCentresAreRefused(t *testing.T) {
 // circuit is full, and that the approval starts a manual mitigation which outlasts the attack.
 func TestApprovedStepStartsManualDiversion(t *testing.T) {
 	w := diversionWorld(t, diversionPolicy(inventory.ModeApprove))
-	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("100.64.0.7/32"), withConfidence(0.9)))
+	w.must(record.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("100.64.0.7/32"), withConfidence(0.9)))
 	w.now = w.now.Add(time.Minute)
 	expectEqual(t, "awaited circuits", []string{"transit-a", "transit-b"}, w.s.AwaitedCircuits(w.mitigation(1)))
 	// The circuit has 10 Gbps, so the step is requested only at the second load.
-	w.must(policy.Observed, reason.LinkNotFull, w.escalateRequest(w.transitLoad(5*gbps), gbps))
-	w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), gbps))
+	w.must(record.Observed, reason.LinkNotFull, w.escalateRequest(w.transitLoad(5*gbps), gbps))
+	w.must(record.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), gbps))
 	expectText(t, w.mitigation(1).Awaits.Why, "divert all traffic to 100.64.0.0/24", "transit-a", "ROA is not checked")
 	expectEqual(t, "routes before the approval", "", upstreamRoutes(w.s))
 
 	// The circuit must still be full at the time of the approval.
-	relieved := []policy.LinkLoad{w.transitLoad(5 * gbps)}
-	w.as("approver/bob").must(policy.Refused, reason.LinkNotFull, &decide.ApproveRequest{Mitigation: 1, Loads: relieved})
-	full := []policy.LinkLoad{w.transitLoad(10 * gbps)}
-	w.as("approver/bob").must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 1, Loads: full})
+	relieved := []record.LinkLoad{w.transitLoad(5 * gbps)}
+	w.as("approver/bob").must(record.Refused, reason.LinkNotFull, &decide.ApproveRequest{Mitigation: 1, Loads: relieved})
+	full := []record.LinkLoad{w.transitLoad(10 * gbps)}
+	w.as("approver/bob").must(record.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 1, Loads: full})
 	expectEqual(t, "action of M1", attack.Discard, w.mitigation(1).Action.Kind)
-	expectEqual(t, "origin of M2", policy.FromOperator, w.mitigation(2).Origin)
+	expectEqual(t, "origin of M2", record.FromOperator, w.mitigation(2).Origin)
 
 	w.decide(w.escalateRequest(w.transitLoad(10*gbps), gbps))
-	expectEqual(t, "approval request while diverted", policy.PendingApproval{}.Kind, w.mitigation(1).Awaits.Kind)
+	expectEqual(t, "approval request while diverted", record.PendingApproval{}.Kind, w.mitigation(1).Awaits.Kind)
 	// The policy's M1 ends with the attack, but the diversion M2 stays.
 	w.decide(end("a", 2))
 	w.now = w.now.Add(time.Hour)
 	w.decide(&decide.ExpireRequest{})
-	expectEqual(t, "phase of M1", policy.Over, w.mitigation(1).Phase)
+	expectEqual(t, "phase of M1", record.Over, w.mitigation(1).Phase)
 	expectEqual(t, "routes after the attack", "100.64.0.0 at divert-1: centre", upstreamRoutes(w.s))
 }
 
@@ -205,11 +206,11 @@ func TestTransitThatValidatesOriginsTriggersDiversion(t *testing.T) {
 	validating := transitA(transitDocs())
 	validating.RPKI = inventory.RPKIOrigin
 	w.mustApply(t, validating)
-	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("100.64.0.7/32"), withConfidence(0.9)))
+	w.must(record.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("100.64.0.7/32"), withConfidence(0.9)))
 	w.now = w.now.Add(time.Minute)
-	waiting := w.must(policy.Observed, reason.LinkNotFull, w.escalateRequest(w.transitLoad(5*gbps), gbps))
+	waiting := w.must(record.Observed, reason.LinkNotFull, w.escalateRequest(w.transitLoad(5*gbps), gbps))
 	expectText(t, waiting.Verdict.Reason, "9Gbps or more from transit-a")
-	w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), gbps))
+	w.must(record.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), gbps))
 	expectText(t, w.mitigation(1).Awaits.Why, "divert all traffic to 100.64.0.0/24")
 }
 
@@ -219,9 +220,9 @@ func TestActionReplacingDiversionTargetsOnlyTheVictim(t *testing.T) {
 	for _, action := range []attack.Action{{Kind: attack.Discard}, attack.AskUpstream("transit-a")} {
 		t.Run(action.String(), func(t *testing.T) {
 			w := diversionWorld(t)
-			w.must(policy.Mitigated, reason.Started, upstreamRequest("centre", "100.64.0.7/32"))
-			w.must(policy.Merged, reason.AlreadyActive, &decide.ChangeRequest{ID: 1, Action: attack.AskUpstream("centre")})
-			w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Action: action})
+			w.must(record.Mitigated, reason.Started, upstreamRequest("centre", "100.64.0.7/32"))
+			w.must(record.Merged, reason.AlreadyActive, &decide.ChangeRequest{ID: 1, Action: attack.AskUpstream("centre")})
+			w.must(record.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Action: action})
 			expectEqual(t, "destinations", pfxs("100.64.0.7/32"), w.mitigation(2).Cut.Pieces)
 		})
 	}
@@ -238,8 +239,8 @@ func TestDiversionKeepsItsDefaultLifetime(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := diversionWorld(t, diversionPolicy(inventory.ModeApprove))
-			w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("100.64.0.7/32"), withConfidence(0.9)))
-			w.must(policy.Mitigated, reason.Started, request)
+			w.must(record.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("100.64.0.7/32"), withConfidence(0.9)))
+			w.must(record.Mitigated, reason.Started, request)
 			expectEqual(t, "lifetime", 4*time.Hour, w.mitigation(2).Lifetime)
 		})
 	}

@@ -5,11 +5,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // applyLink returns an apply that gives the customer of edgeDocs the link.
@@ -37,11 +37,11 @@ func TestRedirectToProtectedNextHopRevertsStep(t *testing.T) {
 			w := newWorld(t, append(edgeDocs(1000), &inventory.Policy{Name: "p", Vectors: []attack.Vector{dns}, Ladder: []inventory.Step{
 				{Action: row.first}, {Action: scrub, After: 2 * time.Minute},
 			}})...)
-			w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("203.0.113.7/32")))
+			w.must(record.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("203.0.113.7/32")))
 			w.now = w.now.Add(2 * time.Minute)
-			w.must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 1))
+			w.must(record.Mitigated, reason.Escalated, w.escalateM1(0, 1))
 			// The new link protects the next hop, 192.0.2.1.
-			d := w.must(policy.Mitigated, reason.Applied, applyLink("192.0.2.0/30"))
+			d := w.must(record.Mitigated, reason.Applied, applyLink("192.0.2.0/30"))
 			m := w.mitigation(1)
 			if len(d.Plan.GivesUp) != row.gives || m.Announced() != row.goes {
 				t.Fatalf("M1 announced = %t, Plan.GivesUp = %q, want %t and %d entries", m.Announced(), d.Plan.GivesUp, row.goes, row.gives)
@@ -75,10 +75,10 @@ func TestPlanReportsPassingRateWhenRedirectEnds(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := newWorld(t, edgeDocs(1000)...)
-			w.must(policy.Mitigated, reason.Started, row.other)
-			w.must(policy.Mitigated, reason.Started, divertToScrubber("192.0.2.1", "203.0.113.8/30"))
+			w.must(record.Mitigated, reason.Started, row.other)
+			w.must(record.Mitigated, reason.Started, divertToScrubber("192.0.2.1", "203.0.113.8/30"))
 			// The new link protects the redirect's next hop, which ends the redirect.
-			text := strings.Join(w.must(policy.Mitigated, reason.Applied, applyLink("192.0.2.0/30")).Plan.GivesUp, "\n")
+			text := strings.Join(w.must(record.Mitigated, reason.Applied, applyLink("192.0.2.0/30")).Plan.GivesUp, "\n")
 			if !strings.Contains(text, "4 addresses (100 %) without protection, 203.0.113.8/30: what it kept back there "+row.want) {
 				t.Errorf("Plan.GivesUp = %q, want it to report 4 unprotected addresses where traffic %q", text, row.want)
 			}
@@ -92,16 +92,16 @@ func TestExtendChecksOverlapsLikeStart(t *testing.T) {
 	w := newWorld(t, edgeDocs(1000)...)
 	// The limit M1 lies inside the discard M3. The 8Mbps limit M4 lies inside the 80Mbps limit M2,
 	// and routers police the two separately, so 88Mbps may pass.
-	w.must(policy.Mitigated, reason.Started, limit(1e6, "203.0.113.8/32"))
-	w.must(policy.Mitigated, reason.Started, limit(1e7, "203.0.112.0/25"))
-	w.must(policy.Mitigated, reason.Started, discard("203.0.113.0/24"))
-	w.must(policy.Mitigated, reason.Started, limit(1e6, "203.0.112.0/26"))
-	longer := func(id policy.MitigationID) *decide.ExtendRequest {
+	w.must(record.Mitigated, reason.Started, limit(1e6, "203.0.113.8/32"))
+	w.must(record.Mitigated, reason.Started, limit(1e7, "203.0.112.0/25"))
+	w.must(record.Mitigated, reason.Started, discard("203.0.113.0/24"))
+	w.must(record.Mitigated, reason.Started, limit(1e6, "203.0.112.0/26"))
+	longer := func(id record.MitigationID) *decide.ExtendRequest {
 		return &decide.ExtendRequest{ID: id, Lifetime: 5 * time.Hour}
 	}
-	w.must(policy.Mitigated, reason.Extended, longer(1))
+	w.must(record.Mitigated, reason.Extended, longer(1))
 	expectEqual(t, "treatment", "discard", w.treatmentOf("203.0.113.8"))
-	w.must(policy.Mitigated, reason.Extended, longer(2))
+	w.must(record.Mitigated, reason.Extended, longer(2))
 	if notes := strings.Join(w.mitigation(2).Notes, "\n"); !strings.Contains(notes, "up to 88Mbps may pass in sum") {
 		t.Errorf("notes of M2 = %q, want substring \"up to 88Mbps may pass in sum\"", notes)
 	}
@@ -111,6 +111,6 @@ func TestExtendChecksOverlapsLikeStart(t *testing.T) {
 // already targets both of its /25 halves.
 func TestAttackOnPrefixMergesWithItsTwoHalves(t *testing.T) {
 	w := newWorld(t)
-	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/25", "198.51.100.128/25")))
-	w.must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.0/24")))
+	w.must(record.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/25", "198.51.100.128/25")))
+	w.must(record.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.0/24")))
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // carpetDocs returns baseDocs plus the customer net-d, which owns 100.64.0.0/22.
@@ -39,7 +40,7 @@ func TestCarpetBombingIsAggregated(t *testing.T) {
 	for _, n := range []int{1000, 1024, 300} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			w := newWorld(t, carpetDocs()...)
-			d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorCarpetBombing, randomHosts(r, "100.64.0.0", n)))
+			d := w.must(record.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorCarpetBombing, randomHosts(r, "100.64.0.0", n)))
 			m := d.Mitigations[0]
 			if len(m.Rules) > 4 {
 				t.Errorf("attack on %d hosts: the mitigation has %d rules, want at most 4", n, len(m.Rules))
@@ -62,7 +63,7 @@ func TestSeparateHostAttacksAreAggregated(t *testing.T) {
 	hosts := randomHosts(rand.New(rand.NewPCG(2, 2)), "100.64.0.0", 1000)
 	for i, h := range hosts {
 		d := w.decide(signal(fmt.Sprint("h", i), 1, attack.VectorCarpetBombing, []netip.Prefix{h}))
-		if d.Verdict.Kind != policy.Mitigated && d.Verdict.Kind != policy.Merged {
+		if d.Verdict.Kind != record.Mitigated && d.Verdict.Kind != record.Merged {
 			t.Fatalf("host %d: reason = %v, want verdict Mitigated or Merged", i, d.Verdict.Reason)
 		}
 	}
@@ -80,7 +81,7 @@ func TestSeparateHostAttacksAreAggregated(t *testing.T) {
 		t.Errorf("%d rules for %d causes, want at most 4 for %d", rules, causes, len(hosts))
 	}
 	for i := range hosts {
-		w.must(policy.Ended, reason.AttackOver, end(fmt.Sprint("h", i), 2))
+		w.must(record.Ended, reason.AttackOver, end(fmt.Sprint("h", i), 2))
 	}
 	if n := w.s.ActiveCount(); n != 0 {
 		t.Errorf("after all attacks ended: %d active mitigations, want 0", n)
@@ -97,7 +98,7 @@ func TestAggregationStopsBelowApprovalThreshold(t *testing.T) {
 	hosts := randomHosts(rand.New(rand.NewPCG(2, 2)), "100.64.0.0", 400)
 	for i, h := range hosts {
 		d := w.decide(signal(fmt.Sprint("h", i), 1, attack.VectorCarpetBombing, []netip.Prefix{h}))
-		if d.Verdict.Kind != policy.Mitigated && d.Verdict.Kind != policy.Merged {
+		if d.Verdict.Kind != record.Mitigated && d.Verdict.Kind != record.Merged {
 			t.Fatalf("host %d: reason = %v, want verdict Mitigated or Merged", i, d.Verdict.Reason)
 		}
 	}
@@ -124,14 +125,14 @@ func TestCarpetBombingMitigationNarrowsToFewerTargets(t *testing.T) {
 	bomb := func(seq uint64, targets []netip.Prefix) *decide.SignalRequest {
 		return signal("a", seq, attack.VectorCarpetBombing, targets)
 	}
-	w.must(policy.Mitigated, reason.Mitigated, bomb(1, hosts))
-	w.must(policy.Merged, reason.Repetition, bomb(2, in("100.64.1.0/24"))) // too early
+	w.must(record.Mitigated, reason.Mitigated, bomb(1, hosts))
+	w.must(record.Merged, reason.Repetition, bomb(2, in("100.64.1.0/24"))) // too early
 	w.now = w.now.Add(time.Minute)
 	// This report still covers half of the addresses, so the mitigation does not narrow.
-	w.must(policy.Merged, reason.Repetition, bomb(3, in("100.64.2.0/23")))
-	d := w.must(policy.Mitigated, reason.Mitigated, bomb(4, slices.Concat(in("100.64.1.0/25"), in("100.64.3.0/25"))))
+	w.must(record.Merged, reason.Repetition, bomb(3, in("100.64.2.0/23")))
+	d := w.must(record.Mitigated, reason.Mitigated, bomb(4, slices.Concat(in("100.64.1.0/25"), in("100.64.3.0/25"))))
 	expectEqual(t, "pieces", pfxs("100.64.1.0/25", "100.64.3.0/25"), d.Mitigations[0].Cut.Pieces)
-	if m := w.mitigation(1); m.Phase != policy.Over || m.End != policy.EndSuperseded {
+	if m := w.mitigation(1); m.Phase != record.Over || m.End != record.EndSuperseded {
 		t.Errorf("M1: phase = %s, End = %v, want Over and EndSuperseded", phaseName(m.Phase), m.End)
 	}
 }
@@ -144,7 +145,7 @@ func TestCollateralIsCountedInAddressesNotPrefixes(t *testing.T) {
 	for i := range 48 {
 		hosts = append(hosts, netip.PrefixFrom(netip.AddrFrom4([4]byte{100, 64, 0, byte(i)}), 32))
 	}
-	d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorCarpetBombing, hosts))
+	d := w.must(record.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorCarpetBombing, hosts))
 	expectText(t, d.Verdict.Reason, "aggregated: 48 reported addresses became 100.64.0.0/26; 16 official addresses that were not reported are acted on as well (25.0 %)")
 	if a, share := d.Mitigations[0].Collateral(); a != 16 || share != 0.25 {
 		t.Errorf("Collateral() = %g, %g, want 16, 0.25", a, share)
@@ -156,7 +157,7 @@ func TestCollateralIsCountedInAddressesNotPrefixes(t *testing.T) {
 func TestTargetsAreAggregatedToFitLimits(t *testing.T) {
 	// Sixty hosts exceed the default limit of 32 destinations per mitigation.
 	w := newWorld(t, carpetDocs()...)
-	d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUDPFlood, randomHosts(rand.New(rand.NewPCG(4, 4)), "100.64.0.0", 60)))
+	d := w.must(record.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUDPFlood, randomHosts(rand.New(rand.NewPCG(4, 4)), "100.64.0.0", 60)))
 	m := d.Mitigations[0]
 	if n := len(m.Cut.Pieces); n > 32 || n < 8 || m.Cut.Rounded {
 		t.Errorf("got %d destinations with Rounded = %v, want 8 to 32 and false", n, m.Cut.Rounded)
@@ -171,7 +172,7 @@ func TestTargetsAreAggregatedToFitLimits(t *testing.T) {
 		}
 	}
 	w = newWorld(t, docs...)
-	d = w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUDPFlood, randomHosts(rand.New(rand.NewPCG(5, 5)), "100.64.0.0", 20)))
+	d = w.must(record.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUDPFlood, randomHosts(rand.New(rand.NewPCG(5, 5)), "100.64.0.0", 20)))
 	if n := len(d.Mitigations[0].Rules); n > 8 {
 		t.Errorf("attack on 20 hosts: the mitigation has %d rules, want at most the routers' limit of 8", n)
 	}
@@ -202,7 +203,7 @@ func TestPropertyAggregatesStayInCustomerSpace(t *testing.T) {
 		}
 		v := []attack.Vector{attack.VectorCarpetBombing, attack.VectorUDPFlood}[r.IntN(2)]
 		d := w.decide(signal("a", 1, v, targets))
-		if d.Verdict.Kind != policy.Mitigated {
+		if d.Verdict.Kind != record.Mitigated {
 			if c := d.Verdict.Reason.Code; c != reason.TargetProtected && c != reason.TooManyPieces && c != reason.NothingLeft {
 				t.Fatalf("reason = %v, want a mitigation, TargetProtected, TooManyPieces or NothingLeft", d.Verdict.Reason)
 			}
@@ -254,7 +255,7 @@ func BenchmarkCarpetBombing(b *testing.B) {
 	sig := signal("a", 1, attack.VectorCarpetBombing, randomHosts(rand.New(rand.NewPCG(1, 1)), "100.64.0.0", 1000))
 	e := policy.Entry{Index: w.index + 1, At: w.now, By: "detector/fnm-1"}
 	for b.Loop() {
-		if d := decide.Decide(w.s, sig, e); d.Verdict.Kind != policy.Mitigated || len(d.Mitigations[0].Rules) > 4 {
+		if d := decide.Decide(w.s, sig, e); d.Verdict.Kind != record.Mitigated || len(d.Mitigations[0].Rules) > 4 {
 			b.Fatalf("verdict = %+v, want Mitigated with at most 4 rules", d.Verdict)
 		}
 	}
@@ -273,7 +274,7 @@ func TestIPv6CarpetBombingKeepsStateBounded(t *testing.T) {
 		hosts = append(hosts, []netip.Prefix{netip.PrefixFrom(netip.AddrFrom16(a), 128)})
 		w.decide(signal(fmt.Sprint("h", i), 1, attack.VectorCarpetBombing, hosts[i]))
 	}
-	var all []*policy.Mitigation
+	var all []*record.Mitigation
 	for m := range w.s.Active() {
 		all = append(all, m)
 	}
@@ -282,9 +283,9 @@ func TestIPv6CarpetBombingKeepsStateBounded(t *testing.T) {
 			len(all), len(all[0].Causes)+all[0].MoreCauses, len(all[0].Reported), len(hosts), inventory.MaxTargets)
 	}
 	w.now = w.now.Add(2 * time.Minute)
-	w.must(policy.Merged, reason.Repetition, signal("h0", 2, attack.VectorCarpetBombing, hosts[0]))
+	w.must(record.Merged, reason.Repetition, signal("h0", 2, attack.VectorCarpetBombing, hosts[0]))
 	for i := range hosts {
-		w.must(policy.Ended, reason.AttackOver, end(fmt.Sprint("h", i), 3))
+		w.must(record.Ended, reason.AttackOver, end(fmt.Sprint("h", i), 3))
 	}
 	if n := w.s.ActiveCount(); n != 0 {
 		t.Errorf("after all attacks ended: %d active mitigations, want 0", n)

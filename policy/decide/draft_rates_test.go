@@ -4,10 +4,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestNotesReportSumOfOverlappingRateLimits checks that a new rate limit that overlaps another gets
@@ -31,9 +31,9 @@ func TestNotesReportSumOfOverlappingRateLimits(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			w := newWorld(t, edgeDocs(1000)...)
 			for _, req := range row.first {
-				w.must(policy.Mitigated, reason.Started, req)
+				w.must(record.Mitigated, reason.Started, req)
 			}
-			notes := strings.Join(w.must(policy.Mitigated, reason.Started, row.then).Mitigations[0].Notes, "\n")
+			notes := strings.Join(w.must(record.Mitigated, reason.Started, row.then).Mitigations[0].Notes, "\n")
 			if !strings.Contains(notes, row.in) || row.silent && strings.Contains(notes, "in sum") {
 				t.Errorf("notes = %q, want substring %q (\"in sum\" forbidden: %t)", notes, row.in, row.silent)
 			}
@@ -46,8 +46,8 @@ func TestNotesReportSumOfOverlappingRateLimits(t *testing.T) {
 func TestRateIsSplitByDestinationSize(t *testing.T) {
 	w := newWorld(t, edgeDocs(1000)...)
 	// The link leaves 252 addresses, so each gets 12,600,000 / 252 = 50,000 bytes/s.
-	w.must(policy.Mitigated, reason.Started, limit(12_600_000, "203.0.113.0/24"))
-	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: edgeDocs(1000, func(c *inventory.Customer) {
+	w.must(record.Mitigated, reason.Started, limit(12_600_000, "203.0.113.0/24"))
+	w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: edgeDocs(1000, func(c *inventory.Customer) {
 		c.Links = []inventory.Link{{Prefix: pfx("203.0.113.252/30")}}
 	})})
 	for _, r := range w.mitigation(1).Rules {

@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // withoutAggregation returns a copy of docs in which no policy aggregates targets.
@@ -105,7 +105,7 @@ func TestMitigationsAreMergedWhenQuotaIsFull(t *testing.T) {
 			row.guard(sg)
 			w := newWorld(t, row.docs(append(docsWithSoloC(row.change), sg))...)
 			for _, r := range soloCSignals(4) {
-				w.must(policy.Mitigated, reason.Mitigated, r)
+				w.must(record.Mitigated, reason.Mitigated, r)
 			}
 			var got []string
 			var said string
@@ -130,7 +130,7 @@ func TestMitigationsAreMergedWhenQuotaIsFull(t *testing.T) {
 				}
 			}
 			for i := range 4 {
-				w.must(policy.Ended, reason.AttackOver, end(fmt.Sprint("h", i), 2))
+				w.must(record.Ended, reason.AttackOver, end(fmt.Sprint("h", i), 2))
 			}
 			if n := w.s.ActiveCount(); n != 0 {
 				t.Errorf("after all attacks ended: %d active mitigations, want 0", n)
@@ -157,7 +157,7 @@ func TestMitigationsAreMergedWhenDetectorBudgetIsFull(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			w := newWorld(t, row.docs...)
 			for _, r := range soloCSignals(6) {
-				if d := w.decide(r); d.Verdict.Kind != policy.Mitigated && d.Verdict.Kind != policy.Merged {
+				if d := w.decide(r); d.Verdict.Kind != record.Mitigated && d.Verdict.Kind != record.Merged {
 					t.Fatalf("verdict = %+v, want Mitigated or Merged", d.Verdict)
 				}
 			}
@@ -180,11 +180,11 @@ func TestAggregationLeavesBudgetForOtherAttacks(t *testing.T) {
 	sg := safeguardsWith(func(d *inventory.Safeguards) { d.MaxMitigations, d.OperatorShare, d.SourceShare = 20, 0, 100 })
 	w := newWorld(t, append(docsWithSoloC(func(*inventory.Customer) {}), sg)...)
 	for i, r := range soloCSignals(40) {
-		if d := w.decide(r); d.Verdict.Kind != policy.Mitigated && d.Verdict.Kind != policy.Merged {
+		if d := w.decide(r); d.Verdict.Kind != record.Mitigated && d.Verdict.Kind != record.Merged {
 			t.Fatalf("host %d: reason = %v, want verdict Mitigated or Merged", i, d.Verdict.Reason)
 		}
 	}
-	w.must(policy.Mitigated, reason.Mitigated, signal("x", 1, attack.VectorDNSAmplification, pfxs("198.51.100.1/32")))
+	w.must(record.Mitigated, reason.Mitigated, signal("x", 1, attack.VectorDNSAmplification, pfxs("198.51.100.1/32")))
 }
 
 // TestOnlyLowRiskRulesMayExceedDetectorBudget checks that a detector that has used its share of a
@@ -197,20 +197,20 @@ func TestOnlyLowRiskRulesMayExceedDetectorBudget(t *testing.T) {
 	// detector gets half of the other 15, rounded down to 7. Each SYN discard takes one entry.
 	attacks := synSignals(8)
 	for _, r := range attacks[:7] {
-		w.must(policy.Mitigated, reason.Mitigated, r)
+		w.must(record.Mitigated, reason.Mitigated, r)
 	}
 	next := attacks[7]
-	expectText(t, w.must(policy.Refused, reason.SourceShare, next).Verdict.Reason, "7 table entries of router xr-1", "may have 7")
+	expectText(t, w.must(record.Refused, reason.SourceShare, next).Verdict.Reason, "7 table entries of router xr-1", "may have 7")
 	// The refused target is mitigated if the attack is DNS amplification instead.
 	little := *next.(*decide.SignalRequest)
 	little.Signal.AttackID, little.Signal.Vector = "dns", attack.VectorDNSAmplification
-	d := w.must(policy.Mitigated, reason.Mitigated, &little)
+	d := w.must(record.Mitigated, reason.Mitigated, &little)
 	if notes := strings.Join(d.Mitigations[0].Notes, "; "); !strings.Contains(notes, "fills more than its share") {
 		t.Errorf("notes = %q, want substring \"fills more than its share\"", notes)
 	}
-	w.must(policy.Ended, reason.AttackOver, end("dns", 2))
-	w.must(policy.Ended, reason.AttackOver, end("h0", 2)) // frees its table entry
-	w.must(policy.Mitigated, reason.Mitigated, next)
+	w.must(record.Ended, reason.AttackOver, end("dns", 2))
+	w.must(record.Ended, reason.AttackOver, end("h0", 2)) // frees its table entry
+	w.must(record.Mitigated, reason.Mitigated, next)
 }
 
 // TestDetectorLeavesCustomerQuotaForOthers checks that one detector may use most of a customer's
@@ -234,13 +234,13 @@ func TestDetectorLeavesCustomerQuotaForOthers(t *testing.T) {
 			w := newWorld(t, withoutAggregation(append(docsWithSoloC(row.change), syn))...)
 			attacks := asSYNFloods(soloCSignals(row.most + 1))
 			for _, r := range attacks[:row.most] {
-				w.must(policy.Mitigated, reason.Mitigated, r)
+				w.must(record.Mitigated, reason.Mitigated, r)
 			}
 			next := attacks[row.most]
-			expectText(t, w.must(policy.Refused, reason.SourceShare, next).Verdict.Reason, row.text, "is for others", "of the customer")
-			w.must(policy.Mitigated, reason.Mitigated, signal("x", 1, attack.VectorDNSAmplification, pfxs("192.0.2.99/32"), func(s *attack.Signal) { s.Source = "fnm-2" }))
-			w.must(policy.Ended, reason.AttackOver, end("h0", 2)) // frees its part of the quota
-			w.must(policy.Mitigated, reason.Mitigated, next)
+			expectText(t, w.must(record.Refused, reason.SourceShare, next).Verdict.Reason, row.text, "is for others", "of the customer")
+			w.must(record.Mitigated, reason.Mitigated, signal("x", 1, attack.VectorDNSAmplification, pfxs("192.0.2.99/32"), func(s *attack.Signal) { s.Source = "fnm-2" }))
+			w.must(record.Ended, reason.AttackOver, end("h0", 2)) // frees its part of the quota
+			w.must(record.Mitigated, reason.Mitigated, next)
 		})
 	}
 }
@@ -251,7 +251,7 @@ func TestSmallQuotaAdmitsFirstAttack(t *testing.T) {
 	// A DNS amplification attack on one host needs two rules.
 	for _, rules := range []int{2, 3, 4} {
 		w := newWorld(t, withoutAggregation(docsWithSoloC(func(c *inventory.Customer) { c.MaxRules = rules }))...)
-		w.must(policy.Mitigated, reason.Mitigated, signal("x", 1, attack.VectorDNSAmplification, pfxs("192.0.2.99/32")))
+		w.must(record.Mitigated, reason.Mitigated, signal("x", 1, attack.VectorDNSAmplification, pfxs("192.0.2.99/32")))
 	}
 }
 
@@ -263,29 +263,29 @@ func TestSharedMitigationNarrowsToUnionOfLatestTargets(t *testing.T) {
 	bomb := func(id string, seq uint64, targets ...string) *decide.SignalRequest {
 		return signal(id, seq, attack.VectorCarpetBombing, pfxs(targets...))
 	}
-	w.must(policy.Mitigated, reason.Mitigated, bomb("a", 1, "100.64.0.0/24"))
-	w.must(policy.Merged, reason.Merged, bomb("b", 1, "100.64.0.0/25"))
-	w.must(policy.Merged, reason.Merged, bomb("c", 1, "100.64.0.128/26"))
+	w.must(record.Mitigated, reason.Mitigated, bomb("a", 1, "100.64.0.0/24"))
+	w.must(record.Merged, reason.Merged, bomb("b", 1, "100.64.0.0/25"))
+	w.must(record.Merged, reason.Merged, bomb("c", 1, "100.64.0.128/26"))
 	w.now = w.now.Add(time.Minute)
 	// Attack b still reports half of the /24.
-	w.must(policy.Merged, reason.Repetition, bomb("a", 2, "100.64.0.0/27"))
+	w.must(record.Merged, reason.Repetition, bomb("a", 2, "100.64.0.0/27"))
 	// Together with the quarter that attack c reports, the targets still make up half.
-	w.must(policy.Merged, reason.Repetition, bomb("b", 2, "100.64.0.32/27"))
-	d := w.must(policy.Merged, reason.Narrowed, bomb("c", 2, "100.64.0.128/28"))
+	w.must(record.Merged, reason.Repetition, bomb("b", 2, "100.64.0.32/27"))
+	d := w.must(record.Merged, reason.Narrowed, bomb("c", 2, "100.64.0.128/28"))
 	expectText(t, d.Verdict.Reason, "M1 narrows from 100.64.0.0/24 to 100.64.0.0/27, 100.64.0.32/27, 100.64.0.128/28", "3 attacks")
 	m := w.mitigation(1)
 	expectEqual(t, "pieces", pfxs("100.64.0.0/26", "100.64.0.128/28"), m.Cut.Pieces)
-	if len(m.Causes) != 3 || m.Phase != policy.Active || m.Step != 0 {
+	if len(m.Causes) != 3 || m.Phase != record.Active || m.Step != 0 {
 		t.Errorf("M1: %d causes, phase %s, step %d, want 3 causes, Active and step 0", len(m.Causes), phaseName(m.Phase), m.Step)
 	}
-	w.must(policy.Ended, reason.AttackOver, end("b", 3))
+	w.must(record.Ended, reason.AttackOver, end("b", 3))
 	// Too soon after the last narrowing.
-	w.must(policy.Merged, reason.Repetition, bomb("a", 3, "100.64.0.1/32"))
+	w.must(record.Merged, reason.Repetition, bomb("a", 3, "100.64.0.1/32"))
 	w.now = w.now.Add(time.Minute)
-	w.must(policy.Merged, reason.Narrowed, bomb("a", 4, "100.64.0.1/32"))
+	w.must(record.Merged, reason.Narrowed, bomb("a", 4, "100.64.0.1/32"))
 	expectEqual(t, "pieces", pfxs("100.64.0.1/32", "100.64.0.128/28"), w.mitigation(1).Cut.Pieces)
 	// Widening again starts a new mitigation.
-	d = w.must(policy.Mitigated, reason.Mitigated, bomb("a", 5, "100.64.0.0/24"))
+	d = w.must(record.Mitigated, reason.Mitigated, bomb("a", 5, "100.64.0.0/24"))
 	if n := len(w.mitigation(1).Causes); n != 1 || d.Verdict.Mitigation == 1 {
 		t.Errorf("M1 has %d causes and the verdict names M%d, want 1 cause and a new mitigation", n, d.Verdict.Mitigation)
 	}
@@ -299,14 +299,14 @@ func TestAggregateNarrowsToRemainingHosts(t *testing.T) {
 		return signal(fmt.Sprint("h", i), seq, attack.VectorCarpetBombing, pfxs(fmt.Sprintf("100.64.0.%d/32", 64+i)))
 	}
 	for i := range 32 {
-		if d := w.decide(host(i, 1)); d.Verdict.Kind != policy.Mitigated && d.Verdict.Kind != policy.Merged {
+		if d := w.decide(host(i, 1)); d.Verdict.Kind != record.Mitigated && d.Verdict.Kind != record.Merged {
 			t.Fatalf("host %d: verdict = %+v, want Mitigated or Merged", i, d.Verdict)
 		}
 	}
 	w.now = w.now.Add(2 * time.Minute)
 	for i := range 32 {
 		if i != 3 && i != 30 {
-			w.must(policy.Ended, reason.AttackOver, end(fmt.Sprint("h", i), 2))
+			w.must(record.Ended, reason.AttackOver, end(fmt.Sprint("h", i), 2))
 		}
 	}
 	// Only the attacks on hosts 3 and 30 (100.64.0.67 and 100.64.0.94) continue. The next report
@@ -332,7 +332,7 @@ func TestAggregateIsNotBlackholed(t *testing.T) {
 	steps.Ladder = []inventory.Step{steps.Ladder[0], {Action: attack.Action{Kind: attack.RTBH}, After: time.Minute}}
 	docs := append(baseDocsWithout(nil, steps), rtbhRouter("bh-1", "127.0.0.14", 100, flowspec.IPv4))
 	w := newWorld(t, docs...)
-	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorCarpetBombing, pfxs("198.51.100.8/32", "198.51.100.9/32", "198.51.100.11/32"), withConfidence(0.9)))
+	w.must(record.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorCarpetBombing, pfxs("198.51.100.8/32", "198.51.100.9/32", "198.51.100.11/32"), withConfidence(0.9)))
 	w.now = w.now.Add(3 * time.Minute)
 	w.decide(w.escalateM1(time.Minute, 0.9))
 	m := w.mitigation(1)
@@ -344,7 +344,7 @@ func TestAggregateIsNotBlackholed(t *testing.T) {
 	// The same policy, which docs points to, now starts with the blackhole.
 	steps.Ladder, steps.Action = nil, attack.Action{Kind: attack.RTBH}
 	w = newWorld(t, docs...)
-	d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorCarpetBombing, pfxs("198.51.100.8/32", "198.51.100.9/32", "198.51.100.11/32"), withConfidence(0.9)))
+	d := w.must(record.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorCarpetBombing, pfxs("198.51.100.8/32", "198.51.100.9/32", "198.51.100.11/32"), withConfidence(0.9)))
 	expectEqual(t, "pieces", pfxs("198.51.100.8/32", "198.51.100.9/32", "198.51.100.11/32"), d.Mitigations[0].Cut.Pieces)
 }
 
@@ -355,6 +355,6 @@ func TestPendingAggregateReportsCollateral(t *testing.T) {
 	p.Vectors, p.Aggregate = []attack.Vector{attack.VectorCarpetBombing}, inventory.Aggregate{MinTargets: 2, MinShare: 20, WidestIPv4: 24, WidestIPv6: 48}
 	w := approvalWorld(t, p)
 	// The two hosts are aggregated into 198.51.100.8/30, which adds .9 and .10.
-	d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, attack.VectorCarpetBombing, pfxs("198.51.100.8/32", "198.51.100.11/32"), withConfidence(0.9)))
+	d := w.must(record.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, attack.VectorCarpetBombing, pfxs("198.51.100.8/32", "198.51.100.11/32"), withConfidence(0.9)))
 	expectText(t, d.Verdict.Reason, "2 official addresses that were not reported are acted on as well")
 }

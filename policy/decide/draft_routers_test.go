@@ -17,6 +17,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // xrRouter returns an IOS XR router, whose profile supports fewer matches and actions than BIRD's.
@@ -41,7 +42,7 @@ func TestPortMatchIsSplitForLimitedRouter(t *testing.T) {
 	w := newWorld(t, baseDocsWithout(nil, xrRouter(0))...)
 	// The limit of 1,000,000 bytes/s (8Mbps) is shared by four rules of 2Mbps each.
 	order := withMatch(t, limit(1_000_000, "198.51.100.7/32", "198.51.100.9/32"), "ipv4 proto udp port 53|123")
-	m := w.must(policy.Mitigated, reason.Started, order).Mitigations[0]
+	m := w.must(record.Mitigated, reason.Started, order).Mitigations[0]
 	want := []string{
 		"dst 198.51.100.7/32 proto udp dport 53|123 => rate 2Mbps", "dst 198.51.100.7/32 proto udp sport 53|123 => rate 2Mbps",
 		"dst 198.51.100.9/32 proto udp dport 53|123 => rate 2Mbps", "dst 198.51.100.9/32 proto udp sport 53|123 => rate 2Mbps",
@@ -75,9 +76,9 @@ func TestPortMatchIsSplitForLimitedRouter(t *testing.T) {
 	if hit < 1000 {
 		t.Errorf("%d packets matched, want at least 1000 for adequate coverage", hit)
 	}
-	w.must(policy.Merged, reason.AlreadyActive, order)
+	w.must(record.Merged, reason.AlreadyActive, order)
 	// The match is not split for a group that does not contain xr-1.
-	w.must(policy.Mitigated, reason.Started, &decide.StartRequest{
+	w.must(record.Mitigated, reason.Started, &decide.StartRequest{
 		Targets: pfxs("203.0.112.1/32"), Match: order.Match, Action: attack.Action{Kind: attack.Discard}, Groups: []string{"transit"},
 	})
 	if n := len(w.mitigation(2).Rules); n != 1 {
@@ -91,17 +92,17 @@ func TestPortMatchIsSplitForLimitedRouter(t *testing.T) {
 func TestVectorRulesAdaptToRouterProfile(t *testing.T) {
 	host := "198.51.100.7/32"
 	w := newWorld(t, baseDocsWithout([]string{"amplification", "floods"}, xrRouter(0), &inventory.Policy{Name: "all", Action: attack.Action{Kind: attack.Discard}})...)
-	m := w.must(policy.Mitigated, reason.Mitigated, signal("f", 1, attack.VectorFragmentFlood, pfxs(host))).Mitigations[0]
+	m := w.must(record.Mitigated, reason.Mitigated, signal("f", 1, attack.VectorFragmentFlood, pfxs(host))).Mitigations[0]
 	if diff := cmp.Diff([]string{"dst 198.51.100.7/32 frag any:is-fragment => discard"}, ruleStrings(m.Rules)); diff != "" {
 		t.Errorf("rules (-want +got):\n%s", diff)
 	}
 	if notes := strings.Join(m.Notes, "\n"); !strings.Contains(notes, "initial fragments pass unfiltered: router xr-1") {
 		t.Errorf("notes = %q, want substring \"initial fragments pass unfiltered: router xr-1\"", notes)
 	}
-	w.must(policy.Merged, reason.Merged, signal("g", 1, attack.VectorFragmentFlood, pfxs(host)))
-	w.must(policy.Refused, reason.RouterProfile, signal("h", 1, attack.VectorFragmentFlood, pfxs("2001:db8:100::1/128")))
+	w.must(record.Merged, reason.Merged, signal("g", 1, attack.VectorFragmentFlood, pfxs(host)))
+	w.must(record.Refused, reason.RouterProfile, signal("h", 1, attack.VectorFragmentFlood, pfxs("2001:db8:100::1/128")))
 	for _, v := range []attack.Vector{attack.VectorACKFlood, attack.VectorRSTFlood, attack.VectorTCPAmplification, attack.VectorESPFlood} {
-		w.must(policy.Mitigated, reason.Mitigated, signal(string(v), 1, v, pfxs(host)))
+		w.must(record.Mitigated, reason.Mitigated, signal(string(v), 1, v, pfxs(host)))
 	}
 }
 
@@ -111,7 +112,7 @@ func TestFragmentFloodWithUnsupportedActionIsRefused(t *testing.T) {
 	mx := router("mx-1", "edge", "127.0.0.31", 3000, flowspec.IPv4, flowspec.IPv6)
 	mx.Profile, mx.AcceptUntested = "junos-mx", true
 	w := newWorld(t, baseDocsWithout([]string{"amplification", "floods"}, mx, &inventory.Policy{Name: "all", Action: attack.Action{Kind: attack.RateLimitPackets, Packets: 20_000}})...)
-	d := w.must(policy.Refused, reason.RouterProfile, signal("f", 1, attack.VectorFragmentFlood, pfxs("198.51.100.7/32")))
+	d := w.must(record.Refused, reason.RouterProfile, signal("f", 1, attack.VectorFragmentFlood, pfxs("198.51.100.7/32")))
 	expectText(t, d.Verdict.Reason, "rate-limit in bits per second only")
 }
 
@@ -133,35 +134,35 @@ func TestRulesUnsupportedByProfileAreRefused(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := newWorld(t, baseDocsWithout(nil, xrRouter(0))...)
-			d := w.must(policy.Refused, reason.RouterProfile, row.req)
+			d := w.must(record.Refused, reason.RouterProfile, row.req)
 			expectText(t, d.Verdict.Reason, row.text...)
 		})
 	}
 	// A vector's rule for fragments is optional, and is omitted with a note.
 	w := newWorld(t, baseDocsWithout(nil, xrRouter(0))...)
-	m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("2001:db8:100::1/128"))).Mitigations[0]
+	m := w.must(record.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("2001:db8:100::1/128"))).Mitigations[0]
 	if diff := cmp.Diff([]string{"dst 2001:db8:100::1/128 proto udp sport 53 => discard"}, ruleStrings(m.Rules)); diff != "" {
 		t.Errorf("rules (-want +got):\n%s", diff)
 	}
 	if notes := strings.Join(m.Notes, "\n"); !strings.Contains(notes, "non-initial fragments pass unfiltered: router xr-1") {
 		t.Errorf("notes = %q, want substring \"non-initial fragments pass unfiltered: router xr-1\"", notes)
 	}
-	w.must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("2001:db8:100::1/128")))
+	w.must(record.Merged, reason.Merged, signal("b", 1, dns, pfxs("2001:db8:100::1/128")))
 	// A new router must support the active rules that it would receive. It does not restrict rules
 	// for other groups.
 	w = newWorld(t)
-	w.must(policy.Mitigated, reason.Started, startRequest(sampled, host))
-	d := w.must(policy.Refused, reason.RouterProfile, &decide.ApplyRequest{Documents: []inventory.Document{xrRouter(0)}})
+	w.must(record.Mitigated, reason.Started, startRequest(sampled, host))
+	d := w.must(record.Refused, reason.RouterProfile, &decide.ApplyRequest{Documents: []inventory.Document{xrRouter(0)}})
 	expectText(t, d.Verdict.Reason, "M1 is active", "router xr-1", "withdraw M1 first")
 	elsewhere := xrRouter(0)
 	elsewhere.Group = "core"
-	d = w.must(policy.Refused, reason.RouterProfile, &decide.ApplyRequest{Documents: []inventory.Document{elsewhere}})
+	d = w.must(record.Refused, reason.RouterProfile, &decide.ApplyRequest{Documents: []inventory.Document{elsewhere}})
 	expectText(t, d.Verdict.Reason, "group core") // M1 is for all groups
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
-	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{elsewhere}})
+	w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+	w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{elsewhere}})
 	edge := startRequest(sampled, host)
 	edge.Groups = []string{"edge"}
-	w.must(policy.Mitigated, reason.Started, edge)
+	w.must(record.Mitigated, reason.Started, edge)
 }
 
 // TestRouterTableIsFilledToAtMost80Percent checks that starts, router changes and recomputed
@@ -182,31 +183,31 @@ func TestRouterTableIsFilledToAtMost80Percent(t *testing.T) {
 		}
 		return policy.Room{}
 	}
-	m := w.must(policy.Mitigated, reason.Started, dear("198.51.100.7/32")).Mitigations[0]
+	m := w.must(record.Mitigated, reason.Started, dear("198.51.100.7/32")).Mitigations[0]
 	if notes := strings.Join(m.Notes, "\n"); !strings.Contains(notes, "cheaper on iosxr-ncs5500: len >=256 costs 8 TCAM entries instead of 15") {
 		t.Errorf("notes = %q, want one that suggests the cheaper len >=256", notes)
 	}
 	if got, want := room(), (policy.Room{Routes: 1, RoutesStop: 2400, Entries: 15, EntriesStop: 16}); got != want {
 		t.Errorf("Room(xr-1) = %+v, want %+v", got, want)
 	}
-	d := w.must(policy.Refused, reason.RouterEntries, dear("198.51.100.9/32"))
+	d := w.must(record.Refused, reason.RouterEntries, dear("198.51.100.9/32"))
 	expectText(t, d.Verdict.Reason, "router xr-1", "holds 15 table entries and may hold 16", "15 more")
-	w.must(policy.Mitigated, reason.Started, discard("198.51.100.9/32"))
-	w.must(policy.Refused, reason.RouterEntries, discard("198.51.100.11/32"))
+	w.must(record.Mitigated, reason.Started, discard("198.51.100.9/32"))
+	w.must(record.Refused, reason.RouterEntries, discard("198.51.100.11/32"))
 	// A smaller table is refused while the active rules exceed it, and accepted afterwards.
 	small := xrRouter(18)
-	d = w.must(policy.Refused, reason.RouterEntries, &decide.ApplyRequest{Documents: []inventory.Document{small}})
+	d = w.must(record.Refused, reason.RouterEntries, &decide.ApplyRequest{Documents: []inventory.Document{small}})
 	expectText(t, d.Verdict.Reason, "would hold 16 table entries, above its limit of 14", "raise max_entries")
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
-	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{small}})
+	w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+	w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{small}})
 	if got, want := room(), (policy.Room{Routes: 1, RoutesStop: 2400, Entries: 1, EntriesStop: 14}); got != want {
 		t.Errorf("after shrinking the table: Room(xr-1) = %+v, want %+v", got, want)
 	}
 	// A protected block that splits a mitigation does not overfill the table either. Only the
 	// largest destinations are kept.
 	w = newWorld(t, baseDocsWithout(nil, xrRouter(5))...) // 4 entries may be used
-	w.must(policy.Mitigated, reason.Started, discard("198.51.100.0/25"))
-	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
+	w.must(record.Mitigated, reason.Started, discard("198.51.100.0/25"))
+	w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
 		&inventory.ProtectedBlock{Name: "one", Kind: inventory.BlockCustomerEdge, Prefixes: pfxs("198.51.100.77/32")},
 	}})
 	if got := room(); got.Entries != 4 || len(w.mitigation(1).Cut.Pieces) != 4 || !w.mitigation(1).Cut.Rounded {
@@ -228,21 +229,21 @@ func TestRouterCapacityCountsOnlyItsFamilies(t *testing.T) {
 			t.Errorf("Room(xr-1) = %+v, want %+v", got, want)
 		}
 	}
-	w.must(policy.Mitigated, reason.Started, discard("2001:db8:100::/121"))
-	w.must(policy.Mitigated, reason.Started, discard("2001:db8:100::100/128", "2001:db8:100::102/128", "2001:db8:100::104/128", "2001:db8:100::106/128",
+	w.must(record.Mitigated, reason.Started, discard("2001:db8:100::/121"))
+	w.must(record.Mitigated, reason.Started, discard("2001:db8:100::100/128", "2001:db8:100::102/128", "2001:db8:100::104/128", "2001:db8:100::106/128",
 		"2001:db8:100::108/128", "2001:db8:100::10a/128", "2001:db8:100::10c/128", "2001:db8:100::10e/128", "2001:db8:100::110/128", "2001:db8:100::112/128",
 		"2001:db8:100::114/128", "2001:db8:100::116/128", "2001:db8:100::118/128", "2001:db8:100::11a/128", "2001:db8:100::11c/128", "2001:db8:100::11e/128"))
 	room(policy.Room{})
-	w.must(policy.Mitigated, reason.Started, discard("198.51.100.0/25"))
+	w.must(record.Mitigated, reason.Started, discard("198.51.100.0/25"))
 	room(policy.Room{Routes: 1, Entries: 1})
 	// A mitigation that is split needs capacity only on the routers that receive it.
-	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
+	w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
 		&inventory.ProtectedBlock{Name: "one", Kind: inventory.BlockCustomerEdge, Prefixes: pfxs("198.51.100.77/32", "2001:db8:100::d/128")},
 	}})
 	// Removing one address splits the /121 of M1 and the /25 of M3 into 7 prefixes each. With the
 	// 16 hosts of M2, that makes 30 rules, of which xr-1 receives the 7 for IPv4.
 	room(policy.Room{Routes: 7, Entries: 7})
-	for id, want := range map[policy.MitigationID]int{1: 7, 3: 7} {
+	for id, want := range map[record.MitigationID]int{1: 7, 3: 7} {
 		if got := len(w.mitigation(id).Cut.Pieces); got != want {
 			t.Errorf("M%d has %d destinations, want %d", id, got, want)
 		}
@@ -250,14 +251,14 @@ func TestRouterCapacityCountsOnlyItsFamilies(t *testing.T) {
 	// A router that enables IPv6 must have capacity for the active IPv6 rules.
 	both := *r
 	both.Families = nil
-	d := w.must(policy.Refused, reason.RouterBudget, &decide.ApplyRequest{Documents: []inventory.Document{&both}})
+	d := w.must(record.Refused, reason.RouterBudget, &decide.ApplyRequest{Documents: []inventory.Document{&both}})
 	expectText(t, d.Verdict.Reason, "router xr-1 (group edge) would have 30 active rules, above its limit of 16")
 	// IPv6 rules do not count toward the detector's share of that router either.
 	w = finalizedWorld(t, withoutAggregation(baseDocsWithout(nil, r))...)
 	for i := range 5 {
-		w.must(policy.Mitigated, reason.Mitigated, signal(fmt.Sprint("six", i), 1, dns, pfxs(fmt.Sprintf("2001:db8:100::%d/128", i))))
+		w.must(record.Mitigated, reason.Mitigated, signal(fmt.Sprint("six", i), 1, dns, pfxs(fmt.Sprintf("2001:db8:100::%d/128", i))))
 	}
-	m := w.must(policy.Mitigated, reason.Mitigated, signal("four", 1, dns, pfxs("198.51.100.7/32"))).Mitigations[0]
+	m := w.must(record.Mitigated, reason.Mitigated, signal("four", 1, dns, pfxs("198.51.100.7/32"))).Mitigations[0]
 	if notes := strings.Join(m.Notes, "\n"); strings.Contains(notes, "source_share") {
 		t.Errorf("notes = %q, want no mention of source_share", notes)
 	}
@@ -296,7 +297,7 @@ func BenchmarkDecideProfile(b *testing.B) {
 	w := newWorld(b, docs...)
 	req := signal("a", 1, dns, pfxs("198.51.100.7/32"))
 	for b.Loop() {
-		if d := decide.Decide(w.s, req, policy.Entry{At: noon(), By: "detector/fnm-1"}); d.Verdict.Kind != policy.Mitigated {
+		if d := decide.Decide(w.s, req, policy.Entry{At: noon(), By: "detector/fnm-1"}); d.Verdict.Kind != record.Mitigated {
 			b.Fatalf("verdict = %+v, want Mitigated", d.Verdict)
 		}
 	}
@@ -323,7 +324,7 @@ func TestEscalationStepIsCheckedAgainstRouter(t *testing.T) {
 			steps.Ladder = steps.Ladder[:2]
 			steps.Ladder[1].Action = row.second
 			w := newWorld(t, baseDocsWithout(nil, steps, xrRouter(row.table), safeguardsWith(func(d *inventory.Safeguards) { d.SourceShare = 0 }))...)
-			w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
+			w.must(record.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
 			w.now = w.now.Add(3 * time.Minute)
 			w.decide(w.escalateM1(time.Minute, 0.9))
 			if m := w.mitigation(1); m.Step != row.step || m.Blocked.Code != row.blocked {

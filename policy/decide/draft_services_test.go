@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // docsWithServices returns baseDocs with the services declared for uni-a, plus a policy that
@@ -121,7 +121,7 @@ func TestRulesExemptCustomerServices(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			w := newWorld(t, append(docsWithServices(c.services...), rtbhRouter("bh", "192.0.2.77", 100, flowspec.IPv4))...)
 			d := w.decide(c.req)
-			if d.Verdict.Kind != policy.Mitigated {
+			if d.Verdict.Kind != record.Mitigated {
 				t.Fatalf("verdict = %+v, want Mitigated", d.Verdict)
 			}
 			m := d.Mitigations[0]
@@ -152,21 +152,21 @@ func TestServiceMayBeRateLimitedButNotDiscarded(t *testing.T) {
 	// An operator may limit the service, tcp/443.
 	order := limit(1e6, host)
 	order.Match = match(t, "ipv4 proto tcp dport 443")
-	expectEqual(t, "rules of a manual limit", []string{"dst 198.51.100.53/32 proto tcp dport 443 => rate 8Mbps"}, ruleStrings(w.must(policy.Mitigated, reason.Started, order).Mitigations[0].Rules))
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+	expectEqual(t, "rules of a manual limit", []string{"dst 198.51.100.53/32 proto tcp dport 443 => rate 8Mbps"}, ruleStrings(w.must(record.Mitigated, reason.Started, order).Mitigations[0].Rules))
+	w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 
 	// So may a policy, but its next step, the discard, is blocked.
 	flood := signal("a", 1, attack.VectorTCPFlood, pfxs(host))
-	expectEqual(t, "a limit of a policy", []string{"dst 198.51.100.53/32 proto tcp => rate 8Mbps"}, ruleStrings(w.must(policy.Mitigated, reason.Mitigated, flood).Mitigations[0].Rules))
+	expectEqual(t, "a limit of a policy", []string{"dst 198.51.100.53/32 proto tcp => rate 8Mbps"}, ruleStrings(w.must(record.Mitigated, reason.Mitigated, flood).Mitigations[0].Rules))
 	w.now = w.now.Add(2 * time.Minute)
-	w.decide(&decide.EscalateRequest{Reports: []policy.AttackReport{{ID: 2, At: w.now}}})
+	w.decide(&decide.EscalateRequest{Reports: []record.AttackReport{{ID: 2, At: w.now}}})
 	if m := w.mitigation(2); m.Step != 0 || m.Blocked.Code != reason.ServiceLimited {
 		t.Errorf("M2 is at step %d, blocked by %q (%s), want step 0 and ServiceLimited", m.Step, m.Blocked.Code, m.Blocked.Text)
 	}
 
 	// Without the policy "climbing", TCP floods are discarded at once, except for port 443.
 	w = newWorld(t, docsWithServices(web)...)
-	d := w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, attack.VectorTCPFlood, pfxs(host), func(s *attack.Signal) {
+	d := w.must(record.Mitigated, reason.Mitigated, signal("b", 1, attack.VectorTCPFlood, pfxs(host), func(s *attack.Signal) {
 		s.DestinationPorts = []flowspec.Range{flowspec.One(80), flowspec.One(443)}
 	}))
 	expectEqual(t, "a discard", []string{"dst 198.51.100.53/32 proto tcp dport 80 => discard"}, ruleStrings(d.Mitigations[0].Rules))
@@ -180,14 +180,14 @@ func TestAddingServiceNarrowsActiveMitigations(t *testing.T) {
 	// M1 discards all UDP to one host, and M2 only udp/53 to another. Then udp/53 becomes a service
 	// on all of the customer's addresses.
 	flood := signal("a", 1, attack.VectorUDPFlood, pfxs("198.51.100.53/32"))
-	w.must(policy.Mitigated, reason.Mitigated, flood)
+	w.must(record.Mitigated, reason.Mitigated, flood)
 	only := signal("b", 1, attack.VectorUDPFlood, pfxs("198.51.100.54/32"), func(s *attack.Signal) { s.DestinationPorts = []flowspec.Range{flowspec.One(53)} })
-	w.must(policy.Mitigated, reason.Mitigated, only)
+	w.must(record.Mitigated, reason.Mitigated, only)
 
 	dns := service(17, "", 53)
-	d := w.must(policy.Mitigated, reason.Applied, applyServices(dns))
-	expectEqual(t, "mitigations that the apply narrows", []policy.MitigationID{1}, d.Plan.Narrowed)
-	expectEqual(t, "mitigations that the apply ends", []policy.MitigationID{2}, d.Plan.Ended)
+	d := w.must(record.Mitigated, reason.Applied, applyServices(dns))
+	expectEqual(t, "mitigations that the apply narrows", []record.MitigationID{1}, d.Plan.Narrowed)
+	expectEqual(t, "mitigations that the apply ends", []record.MitigationID{2}, d.Plan.Ended)
 	m := w.mitigation(1)
 	expectEqual(t, "rules", []string{
 		"dst 198.51.100.53/32 proto udp dport <=52|>=54 => discard", "dst 198.51.100.53/32 proto udp frag any:is-fragment => discard",
@@ -195,17 +195,17 @@ func TestAddingServiceNarrowsActiveMitigations(t *testing.T) {
 	expectText(t, reason.Reason{Text: m.History[len(m.History)-1].Text}, "allowed services of customer uni-a: udp/53")
 	expectText(t, reason.Reason{Text: w.mitigation(2).EndNote}, "customer uni-a keeps udp/53")
 
-	w.must(policy.Refused, reason.AllAllowed, signal("c", 1, attack.VectorUDPFlood, pfxs("198.51.100.54/32"), func(s *attack.Signal) {
+	w.must(record.Refused, reason.AllAllowed, signal("c", 1, attack.VectorUDPFlood, pfxs("198.51.100.54/32"), func(s *attack.Signal) {
 		s.DestinationPorts = []flowspec.Range{flowspec.One(53)}
 	}))
 
 	// After the service is removed, the running attack keeps its narrow rules, and a new attack
 	// gets the full rule.
-	w.must(policy.Mitigated, reason.Applied, applyServices())
+	w.must(record.Mitigated, reason.Applied, applyServices())
 	expectEqual(t, "rules after the removal", ruleStrings(m.Rules), ruleStrings(w.mitigation(1).Rules))
 	flood.Signal.Seq = 2
-	w.must(policy.Merged, reason.Repetition, flood)
-	d = w.must(policy.Mitigated, reason.Mitigated, signal("d", 1, attack.VectorUDPFlood, pfxs("198.51.100.53/32")))
+	w.must(record.Merged, reason.Repetition, flood)
+	d = w.must(record.Mitigated, reason.Mitigated, signal("d", 1, attack.VectorUDPFlood, pfxs("198.51.100.53/32")))
 	expectEqual(t, "rules of a new attack", []string{"dst 198.51.100.53/32 proto udp => discard"}, ruleStrings(d.Mitigations[0].Rules))
 }
 
@@ -248,7 +248,7 @@ func TestPropertyDiscardsNeverMatchServices(t *testing.T) {
 		}
 		for _, req := range reqs {
 			a, b := plain.decide(req), w.decide(req)
-			if a.Verdict.Kind != policy.Mitigated || b.Verdict.Kind != policy.Mitigated {
+			if a.Verdict.Kind != record.Mitigated || b.Verdict.Kind != record.Mitigated {
 				continue // nothing is left to mitigate, or it would shadow a stronger rule
 			}
 			before, now := a.Mitigations[0], b.Mitigations[0]
@@ -273,17 +273,17 @@ func TestPropertyDiscardsNeverMatchServices(t *testing.T) {
 		// When the services change, active mitigations may only narrow, and must exempt the new
 		// services.
 		for range 3 {
-			var old []*policy.Mitigation
+			var old []*record.Mitigation
 			old = slices.AppendSeq(old, w.s.Active())
 			services = randomServices(r)
-			if d := w.decide(applyServices(services...)); d.Verdict.Kind == policy.Refused {
+			if d := w.decide(applyServices(services...)); d.Verdict.Kind == record.Refused {
 				t.Fatalf("applying services %v: verdict = %+v, want no refusal", services, d.Verdict)
 			}
 			for _, before := range old {
 				now := w.mitigation(before.ID)
 				for range 60 {
 					p := randomPacketTo(r, before.Targets)
-					is := now.Phase == policy.Active && anyRuleMatches(now.Rules, &p)
+					is := now.Phase == record.Active && anyRuleMatches(now.Rules, &p)
 					if allowed, _ := isServicePacket(services, &p); allowed && is && now.Action.Holds() == attack.HoldAll {
 						t.Fatalf("after the services changed: rules %v match %+v, want it exempt as a packet of %v", ruleStrings(now.Rules), p, services)
 					}
@@ -306,7 +306,7 @@ func boolToInt(b bool) int {
 	return 0
 }
 
-func hasNote(m *policy.Mitigation, part string) bool {
+func hasNote(m *record.Mitigation, part string) bool {
 	return slices.ContainsFunc(m.Notes, func(n string) bool { return strings.Contains(n, part) })
 }
 
@@ -393,11 +393,11 @@ func serviceCases() []reasonCase {
 	named := func(s *attack.Signal) { s.DestinationPorts = []flowspec.Range{flowspec.One(53)} }
 	return []reasonCase{
 		{
-			name: "the allowed port itself", docs: docs, req: signal("a", 1, attack.VectorUDPFlood, pfxs("198.51.100.53/32"), named), kind: policy.Refused,
+			name: "the allowed port itself", docs: docs, req: signal("a", 1, attack.VectorUDPFlood, pfxs("198.51.100.53/32"), named), kind: record.Refused,
 			code: reason.AllAllowed, text: []string{"198.51.100.53", "uni-a", "udp/53"},
 		},
 		{
-			name: "a blackhole of a server", docs: append(docs, rtbhRouter("bh", "192.0.2.77", 100, flowspec.IPv4)), req: blackhole("198.51.100.9/32"), kind: policy.Refused,
+			name: "a blackhole of a server", docs: append(docs, rtbhRouter("bh", "192.0.2.77", 100, flowspec.IPv4)), req: blackhole("198.51.100.9/32"), kind: record.Refused,
 			code: reason.AllAllowed, text: []string{"a blackhole takes every packet", "tcp/443"},
 		},
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // upstreamRouter returns an edge router that forwards blackhole routes to upstream providers.
@@ -86,7 +87,7 @@ func upstreamRoutes(s *policy.State) string {
 	return strings.Join(out, "; ")
 }
 
-func notesOf(m *policy.Mitigation) reason.Reason {
+func notesOf(m *record.Mitigation) reason.Reason {
 	return reason.Reason{Text: strings.Join(m.Notes, "\n")}
 }
 
@@ -96,24 +97,24 @@ func notesOf(m *policy.Mitigation) reason.Reason {
 func TestManualUpstreamBlackholeHasExpectedRoutes(t *testing.T) {
 	w := uncheckedWorld(t, providerDocs()...)
 	// M1 blackholes two addresses at transit-a, which both edge routers reach.
-	m := w.must(policy.Mitigated, reason.Started, upstreamRequest("transit-a", "203.0.112.8/31")).Mitigations[0]
+	m := w.must(record.Mitigated, reason.Started, upstreamRequest("transit-a", "203.0.112.8/31")).Mitigations[0]
 	expectEqual(t, "edge routers of M1", []string{"up-1", "up-2"}, m.Edges)
 	expectEqual(t, "routes", "203.0.112.8 at up-1,up-2: transit-a; 203.0.112.9 at up-1,up-2: transit-a", upstreamRoutes(w.s))
 	expectText(t, notesOf(m), "transit-a discards everything to these addresses, and so do our edge routers that pass it on, from every side",
 		"up to 3 other customers keep the transit circuit to transit-a", "when this ends all of it arrives again")
 
 	// M2 blackholes one of them at ix and transit-b, which only up-2 reaches.
-	m = w.must(policy.Mitigated, reason.Started, upstreamRequest("ix,transit-b", "203.0.112.9/32")).Mitigations[0]
+	m = w.must(record.Mitigated, reason.Started, upstreamRequest("ix,transit-b", "203.0.112.9/32")).Mitigations[0]
 	expectEqual(t, "edge routers of M2", []string{"up-2"}, m.Edges)
 	expectEqual(t, "joined routes", "203.0.112.8 at up-1,up-2: transit-a; 203.0.112.9 at up-1: transit-a; 203.0.112.9 at up-2: ix,transit-a,transit-b", upstreamRoutes(w.s))
 	expectText(t, notesOf(m), "ix discards only a part", "M1 (upstream transit-a) blackholes 203.0.112.9 as well: it comes back when both are over")
-	w.must(policy.Merged, reason.AlreadyActive, upstreamRequest("ix,transit-b", "203.0.112.9/32"))
+	w.must(record.Merged, reason.AlreadyActive, upstreamRequest("ix,transit-b", "203.0.112.9/32"))
 
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+	w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 	expectEqual(t, "routes that stay", "203.0.112.9 at up-2: ix,transit-b", upstreamRoutes(w.s))
 
 	// A blackhole for one traffic class does not discard everything.
-	m = w.must(policy.Mitigated, reason.Started, upstreamRequest("transit-a/ntp", "203.0.112.7/32")).Mitigations[0]
+	m = w.must(record.Mitigated, reason.Started, upstreamRequest("transit-a/ntp", "203.0.112.7/32")).Mitigations[0]
 	expectText(t, notesOf(m), `transit-a/ntp discards "`, "our edge routers pass that on, and discard nothing")
 	if m.TakesAll() || strings.Contains(notesOf(m).Text, "discards everything") {
 		t.Errorf("blackhole for one class: TakesAll() = %t, notes = %q, want false and no \"discards everything\"", m.TakesAll(), m.Notes)
@@ -141,7 +142,7 @@ func TestUpstreamNotesDoNotOverstateDiscards(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			docs := providerDocs()
 			transitA(docs).RPKI = row.rpki
-			m := uncheckedWorld(t, docs...).must(policy.Mitigated, reason.Started, upstreamRequest(row.asks, "203.0.112.9/32")).Mitigations[0]
+			m := uncheckedWorld(t, docs...).must(record.Mitigated, reason.Started, upstreamRequest(row.asks, "203.0.112.9/32")).Mitigations[0]
 			if expectText(t, notesOf(m), row.want...); strings.Contains(notesOf(m).Text, row.not) {
 				t.Errorf("notes = %q, want no %q", m.Notes, row.not)
 			}
@@ -194,14 +195,14 @@ func TestInvalidUpstreamRequestsAreRefused(t *testing.T) {
 			}
 			w := uncheckedWorld(t, docs...)
 			if row.first != nil {
-				if d := w.decide(row.first); d.Verdict.Kind != policy.Mitigated {
+				if d := w.decide(row.first); d.Verdict.Kind != record.Mitigated {
 					t.Fatalf("first request: verdict = %+v, want Mitigated", d.Verdict)
 				}
 			}
 			if row.also != nil {
 				row.also(row.order)
 			}
-			expectText(t, w.must(policy.Refused, row.code, row.order).Verdict.Reason, row.text...)
+			expectText(t, w.must(record.Refused, row.code, row.order).Verdict.Reason, row.text...)
 		})
 	}
 }
@@ -231,7 +232,7 @@ func TestUpstreamClassCoveringVectorIsAccepted(t *testing.T) {
 			w := uncheckedWorld(t, providerDocs()...)
 			order := upstreamRequest(row.class, "203.0.112.7/32")
 			order.Vector = attack.VectorNTPAmplification
-			m := w.must(policy.Mitigated, reason.Started, order).Mitigations[0]
+			m := w.must(record.Mitigated, reason.Started, order).Mitigations[0]
 			if leaks := strings.Contains(notesOf(m).Text, "carry no ports"); leaks != row.leaks {
 				t.Errorf("notes = %q: contain \"carry no ports\" = %t, want %t", m.Notes, leaks, row.leaks)
 			}
@@ -250,8 +251,8 @@ func TestUpstreamBlackholeRespectsServices(t *testing.T) {
 		ID: "dns", Name: "Resolvers", Official: pfxs("100.64.1.0/24"), Services: []attack.Service{{Protocol: 6, Ports: []flowspec.Range{flowspec.One(443)}}},
 	})
 	w := uncheckedWorld(t, docs...)
-	w.must(policy.Refused, reason.AllAllowed, upstreamRequest("transit-a", "100.64.1.7/32"))
-	w.must(policy.Mitigated, reason.Started, upstreamRequest("transit-a/udp", "100.64.1.7/32"))
+	w.must(record.Refused, reason.AllAllowed, upstreamRequest("transit-a", "100.64.1.7/32"))
+	w.must(record.Mitigated, reason.Started, upstreamRequest("transit-a/udp", "100.64.1.7/32"))
 }
 
 // TestBlackholingLastAddressNeedsApproval checks that a policy never blackholes a customer's last
@@ -264,23 +265,23 @@ func TestBlackholingLastAddressNeedsApproval(t *testing.T) {
 	w := uncheckedWorld(t, docs...)
 	// 100.64.0.8 is the only usable address of the customer "one". The policy is refused for it,
 	// but may ask for approval, as its mode requires, for one of the addresses of "two".
-	expectText(t, w.must(policy.Refused, reason.LastAddress, signal("a", 1, attack.VectorSYNFlood, pfxs("100.64.0.8/32"))).Verdict.Reason,
+	expectText(t, w.must(record.Refused, reason.LastAddress, signal("a", 1, attack.VectorSYNFlood, pfxs("100.64.0.8/32"))).Verdict.Reason,
 		"100.64.0.8 is the last IPv4 address that customer one has", "start it manually")
-	w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("b", 1, attack.VectorSYNFlood, pfxs("100.64.0.16/32")))
+	w.must(record.AwaitsApproval, reason.AwaitsApproval, signal("b", 1, attack.VectorSYNFlood, pfxs("100.64.0.16/32")))
 
 	// An operator may blackhole the last address once a second person approves.
-	d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, upstreamRequest("transit-a", "100.64.0.8/32"))
+	d := w.must(record.AwaitsApproval, reason.AwaitsApproval, upstreamRequest("transit-a", "100.64.0.8/32"))
 	expectText(t, d.Verdict.Reason, "the last IPv4 address that customer one has")
 	w.by = "approver/bob"
-	w.must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: d.Verdict.Mitigation})
+	w.must(record.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: d.Verdict.Mitigation})
 	expectEqual(t, "edges", []string{"up-1", "up-2"}, w.mitigation(d.Verdict.Mitigation).Edges)
 
 	// Once one address of "two" is blackholed, the other is its last. A blackhole for one traffic
 	// class still needs no approval, but a full one does.
 	w.by = "operator/alice"
-	w.must(policy.Mitigated, reason.Started, upstreamRequest("transit-a", "100.64.0.16/32"))
-	w.must(policy.Mitigated, reason.Started, upstreamRequest("transit-a/ntp", "100.64.0.17/32"))
-	expectText(t, w.must(policy.AwaitsApproval, reason.AwaitsApproval, upstreamRequest("transit-b", "100.64.0.17/32")).Verdict.Reason, "100.64.0.17 is the last IPv4 address")
+	w.must(record.Mitigated, reason.Started, upstreamRequest("transit-a", "100.64.0.16/32"))
+	w.must(record.Mitigated, reason.Started, upstreamRequest("transit-a/ntp", "100.64.0.17/32"))
+	expectText(t, w.must(record.AwaitsApproval, reason.AwaitsApproval, upstreamRequest("transit-b", "100.64.0.17/32")).Verdict.Reason, "100.64.0.17 is the last IPv4 address")
 }
 
 // TestFlowSpecCanChangeToUpstreamBlackholeAndBack checks that a FlowSpec mitigation can be changed
@@ -292,17 +293,17 @@ func TestFlowSpecCanChangeToUpstreamBlackholeAndBack(t *testing.T) {
 	// transit-a, M3 at transit-b, and M4, a discard again.
 	order := discard("203.0.112.7/32")
 	order.Groups, order.Match = []string{"edge"}, udp(t, 123)
-	w.must(policy.Mitigated, reason.Started, order)
-	expectText(t, w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Action: attack.AskUpstream("transit-a/ntp")}).Verdict.Reason, "replaces M1")
+	w.must(record.Mitigated, reason.Started, order)
+	expectText(t, w.must(record.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Action: attack.AskUpstream("transit-a/ntp")}).Verdict.Reason, "replaces M1")
 	expectEqual(t, "routes", "203.0.112.7 at up-1,up-2: transit-a/ntp", upstreamRoutes(w.s))
-	w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 2, Action: attack.AskUpstream("transit-b")})
+	w.must(record.Mitigated, reason.Started, &decide.ChangeRequest{ID: 2, Action: attack.AskUpstream("transit-b")})
 	expectEqual(t, "routes", "203.0.112.7 at up-2: transit-b", upstreamRoutes(w.s))
 	notes := len(w.mitigation(3).Notes)
-	w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 3, Lifetime: 2 * time.Hour})
+	w.must(record.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 3, Lifetime: 2 * time.Hour})
 	if m := w.mitigation(3); len(m.Notes) != notes+1 {
 		t.Errorf("after the extension: notes = %q, want %d notes", m.Notes, notes+1)
 	}
-	w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 3, Action: attack.Action{Kind: attack.Discard}, Match: &flowspec.Match{}})
+	w.must(record.Mitigated, reason.Started, &decide.ChangeRequest{ID: 3, Action: attack.Action{Kind: attack.Discard}, Match: &flowspec.Match{}})
 	expectEqual(t, "routes", "", upstreamRoutes(w.s))
 	if m := w.mitigation(4); m.Edges != nil {
 		t.Errorf("after changing to a discard: Edges = %v, want nil", m.Edges)
@@ -311,6 +312,6 @@ func TestFlowSpecCanChangeToUpstreamBlackholeAndBack(t *testing.T) {
 	// M5 discards DNS responses, which the class ntp does not cover.
 	order = discard("203.0.112.6/32")
 	order.Match = udp(t, 53)
-	w.must(policy.Mitigated, reason.Started, order)
-	w.must(policy.Refused, reason.UpstreamUnfit, &decide.ChangeRequest{ID: 5, Action: attack.AskUpstream("transit-a/ntp")})
+	w.must(record.Mitigated, reason.Started, order)
+	w.must(record.Refused, reason.UpstreamUnfit, &decide.ChangeRequest{ID: 5, Action: attack.AskUpstream("transit-a/ntp")})
 }

@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // surveyMatch matches DNS responses. In these tests they are the legitimate results of a DNS
@@ -23,9 +23,9 @@ const surveyMatch = "ipv4 proto udp sport 53"
 func exceptionWorld(t *testing.T) *world {
 	t.Helper()
 	w := signatureWorld(t, nil)
-	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", surveyMatch))
-	w.must(policy.Refused, reason.Malformed, &decide.WithdrawRequest{ID: 1, LegitimateFor: 365 * 24 * time.Hour})
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1, LegitimateFor: 24 * time.Hour})
+	w.must(record.Mitigated, reason.Mitigated, w.signatureSignal("a", surveyMatch))
+	w.must(record.Refused, reason.Malformed, &decide.WithdrawRequest{ID: 1, LegitimateFor: 365 * 24 * time.Hour})
+	w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1, LegitimateFor: 24 * time.Hour})
 	return w
 }
 
@@ -34,16 +34,16 @@ func exceptionWorld(t *testing.T) *world {
 func TestExceptionAppliesToLaterAttacks(t *testing.T) {
 	// Unless its targets are changed, each signal is for the excepted address, 198.51.100.7.
 	w := exceptionWorld(t)
-	w.must(policy.Observed, reason.Excepted, w.signatureSignal("b", surveyMatch))
-	w.must(policy.Observed, reason.Excepted, w.signatureSignal("without-signatures"))
-	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("c", surveyMatch, "ipv4 proto udp len 900"))
+	w.must(record.Observed, reason.Excepted, w.signatureSignal("b", surveyMatch))
+	w.must(record.Observed, reason.Excepted, w.signatureSignal("without-signatures"))
+	w.must(record.Mitigated, reason.Mitigated, w.signatureSignal("c", surveyMatch, "ipv4 proto udp len 900"))
 	expectEqual(t, "the excepted traffic is filtered", false, w.firstRule("dst 198.51.100.7/32 proto udp sport 53") != nil)
 	expectEqual(t, "another flood is filtered", true, w.firstRule("dst 198.51.100.7/32 proto udp sport 9 len 900") != nil)
 
 	carpet := w.signatureSignal("d", surveyMatch)
 	carpet.Signal.Targets = pfxs("198.51.100.0/24")
 	carpet.Signal.Vector = attack.VectorDNSAmplification
-	w.must(policy.Mitigated, reason.Mitigated, carpet)
+	w.must(record.Mitigated, reason.Mitigated, carpet)
 	expectEqual(t, "the excepted traffic is filtered during carpet bombing", false, w.firstRule("dst 198.51.100.7/32 proto udp sport 53") != nil)
 	expectEqual(t, "the neighbouring address is filtered", true, w.firstRule("dst 198.51.100.6/32 proto udp sport 53") != nil)
 }
@@ -56,8 +56,8 @@ func TestAggregateExcludesExceptedTarget(t *testing.T) {
 		Aggregate: inventory.Aggregate{MinTargets: 2, MinShare: 50, WidestIPv4: 30, WidestIPv6: 64},
 	})
 	// The exception is for 198.51.100.7, which lies in the same /30 as the attacked .4 and .6.
-	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", surveyMatch))
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour})
+	w.must(record.Mitigated, reason.Mitigated, w.signatureSignal("a", surveyMatch))
+	w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour})
 	for range 2 { // the second round must change nothing
 		for id, target := range []string{"198.51.100.4/32", "198.51.100.6/32"} {
 			neighbour := w.signatureSignal(fmt.Sprint("neighbour-", id), surveyMatch)
@@ -77,13 +77,13 @@ func TestExceptionEndsOnExpiryOrRemoval(t *testing.T) {
 	// The exception expires after its one day, and can then no longer be removed.
 	w := exceptionWorld(t)
 	w.now = w.now.Add(24 * time.Hour)
-	w.must(policy.Refused, reason.UnknownException, &decide.RemoveExceptionRequest{ID: 1})
-	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("b", surveyMatch))
+	w.must(record.Refused, reason.UnknownException, &decide.RemoveExceptionRequest{ID: 1})
+	w.must(record.Mitigated, reason.Mitigated, w.signatureSignal("b", surveyMatch))
 
 	// The exception is removed before it expires.
 	w = exceptionWorld(t)
-	w.must(policy.Ended, reason.Withdrawn, &decide.RemoveExceptionRequest{ID: 1})
-	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("b", surveyMatch))
+	w.must(record.Ended, reason.Withdrawn, &decide.RemoveExceptionRequest{ID: 1})
+	w.must(record.Mitigated, reason.Mitigated, w.signatureSignal("b", surveyMatch))
 }
 
 // TestFalseAlarmFlagSurvivesExceptionRemoval checks that a mitigation that was withdrawn as
@@ -91,7 +91,7 @@ func TestExceptionEndsOnExpiryOrRemoval(t *testing.T) {
 func TestFalseAlarmFlagSurvivesExceptionRemoval(t *testing.T) {
 	w := exceptionWorld(t)
 	expectEqual(t, "HasException(1) before the removal", true, w.s.HasException(1))
-	w.must(policy.Ended, reason.Withdrawn, &decide.RemoveExceptionRequest{ID: 1})
+	w.must(record.Ended, reason.Withdrawn, &decide.RemoveExceptionRequest{ID: 1})
 	m, _ := w.s.Mitigation(1)
 	expectEqual(t, "HasException(1) after the removal", false, w.s.HasException(1))
 	expectEqual(t, "FalseAlarm of M1", true, m.FalseAlarm)
@@ -101,12 +101,12 @@ func TestFalseAlarmFlagSurvivesExceptionRemoval(t *testing.T) {
 // UDP flood, but not memcached amplification.
 func TestBroadExceptionDoesNotCoverOtherVectors(t *testing.T) {
 	w := signatureWorld(t, nil)
-	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", "ipv4 proto udp"))
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour})
-	w.must(policy.Observed, reason.Excepted, w.signatureSignal("b", "ipv4 proto udp len 900"))
+	w.must(record.Mitigated, reason.Mitigated, w.signatureSignal("a", "ipv4 proto udp"))
+	w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour})
+	w.must(record.Observed, reason.Excepted, w.signatureSignal("b", "ipv4 proto udp len 900"))
 	memcached := w.signatureSignal("c", "ipv4 proto udp sport 11211")
 	memcached.Signal.Vector = attack.VectorMemcachedAmplification
-	w.must(policy.Mitigated, reason.Mitigated, memcached)
+	w.must(record.Mitigated, reason.Mitigated, memcached)
 }
 
 // TestTrafficAboveExceptionBoundsIsMitigated checks that an exception covers traffic up to its
@@ -128,9 +128,9 @@ func TestTrafficAboveExceptionBoundsIsMitigated(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := signatureWorld(t, nil)
-			w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", surveyMatch))
-			bounds := policy.ExceptionBounds{BitsPerSecond: 2e9, PacketsPerSecond: 2e5}
-			w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour, Bounds: bounds})
+			w.must(record.Mitigated, reason.Mitigated, w.signatureSignal("a", surveyMatch))
+			bounds := record.ExceptionBounds{BitsPerSecond: 2e9, PacketsPerSecond: 2e5}
+			w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour, Bounds: bounds})
 			next := w.signatureSignal("b", surveyMatch)
 			next.Signal.BitsPerSecond = bounds.BitsPerSecond
 			next.Signal.PacketsPerSecond = bounds.PacketsPerSecond
@@ -168,7 +168,7 @@ func TestPlannedExceptionAppliesOnlyDuringItsPeriod(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := signatureWorld(t, nil)
-			w.must(policy.Merged, reason.Excepted, plannedTransfer(w.now))
+			w.must(record.Merged, reason.Excepted, plannedTransfer(w.now))
 			w.now = w.now.Add(row.after)
 			signal := w.signatureSignal("a", row.match)
 			signal.Signal.Vector = row.vector
@@ -196,7 +196,7 @@ func TestMalformedPlannedExceptionIsRefused(t *testing.T) {
 			w := signatureWorld(t, nil)
 			r := plannedTransfer(w.now)
 			change(r)
-			w.must(policy.Refused, reason.Malformed, r)
+			w.must(record.Refused, reason.Malformed, r)
 		})
 	}
 }
@@ -206,7 +206,7 @@ func TestMalformedPlannedExceptionIsRefused(t *testing.T) {
 func TestAddExceptionDoesNotModifyEarlierState(t *testing.T) {
 	w := exceptionWorld(t)
 	before := w.s
-	w.must(policy.Merged, reason.Excepted, plannedTransfer(w.now))
+	w.must(record.Merged, reason.Excepted, plannedTransfer(w.now))
 	expectEqual(t, "exceptions of the earlier state", 1, len(slices.Collect(before.Exceptions(w.now))))
 }
 
@@ -214,8 +214,8 @@ func TestAddExceptionDoesNotModifyEarlierState(t *testing.T) {
 // traffic and exceeds the exception's rate is discarded completely.
 func TestWiderFloodAboveExceptionRateIsMitigated(t *testing.T) {
 	w := signatureWorld(t, nil)
-	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", "ipv4 proto udp dport 443 len 1200-1300"))
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour, Bounds: policy.ExceptionBounds{BitsPerSecond: 1e9}})
+	w.must(record.Mitigated, reason.Mitigated, w.signatureSignal("a", "ipv4 proto udp dport 443 len 1200-1300"))
+	w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour, Bounds: record.ExceptionBounds{BitsPerSecond: 1e9}})
 	flood := w.signatureSignal("b", "ipv4 proto udp dport 443 len 1000-1400")
 	flood.Signal.BitsPerSecond = 80e9
 	w.decide(flood)
@@ -237,12 +237,12 @@ func TestExceptionBoundsCountOnlyItsOwnTraffic(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := signatureWorld(t, nil)
-			w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", surveyMatch))
-			w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour, Bounds: policy.ExceptionBounds{BitsPerSecond: 1e9}})
+			w.must(record.Mitigated, reason.Mitigated, w.signatureSignal("a", surveyMatch))
+			w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour, Bounds: record.ExceptionBounds{BitsPerSecond: 1e9}})
 			flood := w.signatureSignal("b", row.match)
 			flood.Signal.Targets = pfxs(row.target)
 			flood.Signal.BitsPerSecond = 80e9
-			w.must(policy.Mitigated, reason.Mitigated, flood)
+			w.must(record.Mitigated, reason.Mitigated, flood)
 			expectEqual(t, "the excepted traffic is discarded", row.discarded, w.firstRule("dst 198.51.100.7/32 proto udp sport 53 len 900") != nil)
 		})
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // region returns the range that contains the random inventories. It has only 4,096 addresses, so
@@ -257,7 +258,7 @@ func TestPropertyDiscardsExemptProtectedSpace(t *testing.T) {
 			targets, shape := randomTargets(r, w, f), shapes[r.IntN(len(shapes))]
 			d := decide.Decide(s, &decide.StartRequest{Targets: targets, Match: shape.match(f), Action: attack.Action{Kind: attack.Discard}},
 				policy.Entry{At: noon(), By: "operator/alice"})
-			if d.Verdict.Kind == policy.Refused {
+			if d.Verdict.Kind == record.Refused {
 				refused++
 				cases++
 				checkRefusal(t, w, targets, d.Verdict.Reason)
@@ -371,7 +372,7 @@ func ownerOf(w *inventoryModel, p netip.Prefix) inventory.CustomerID {
 
 // checkPieces checks that the destinations and unprotected prefixes of m together are the model's
 // minimal CIDRs, and that only the smallest of them were dropped.
-func checkPieces(t *testing.T, w *inventoryModel, m *policy.Mitigation) {
+func checkPieces(t *testing.T, w *inventoryModel, m *record.Mitigation) {
 	t.Helper()
 	want := w.minimalCIDRs(t, m.Customer, m.Targets)
 	got := slices.Concat(m.Cut.Pieces, m.Cut.Unprotected)
@@ -411,7 +412,7 @@ func overTheWire(t *testing.T, rules []flowspec.Rule) []flowspec.Match {
 
 // randomPacket returns a packet to a target, a destination of m, a protected prefix, an address at
 // the boundary of a destination, or any address of the region.
-func randomPacket(r *rand.Rand, w *inventoryModel, m *policy.Mitigation, f flowspec.Family) *flowspec.Packet {
+func randomPacket(r *rand.Rand, w *inventoryModel, m *record.Mitigation, f flowspec.Family) *flowspec.Packet {
 	var dst netip.Addr
 	edges := m.Cut.Pieces
 	switch r.IntN(6) {
@@ -459,7 +460,7 @@ func TestPropertyBlackholesExemptProtectedSpace(t *testing.T) {
 			targets := randomTargets(r, w, f)
 			d := decide.Decide(s, &decide.StartRequest{Targets: targets, Action: attack.Action{Kind: attack.RTBH}}, policy.Entry{At: noon(), By: "operator/alice"})
 			cases++
-			if d.Verdict.Kind == policy.Refused {
+			if d.Verdict.Kind == record.Refused {
 				if d.Verdict.Reason.Code == reason.RTBHTooWide {
 					tooWide++
 					continue
@@ -541,7 +542,7 @@ func TestPropertyApplyNeverWidensMitigations(t *testing.T) {
 			w.decide(&decide.StartRequest{Targets: randomTargets(r, twinNow, f), Match: flowspec.Match{Family: f}, Action: action})
 		}
 		for range 6 {
-			before := map[policy.MitigationID]*policy.Mitigation{}
+			before := map[record.MitigationID]*record.Mitigation{}
 			for m := range w.s.Active() {
 				before[m.ID] = m
 			}
@@ -560,7 +561,7 @@ func TestPropertyApplyNeverWidensMitigations(t *testing.T) {
 				req.AllowRemovals = d.Plan.RemovalsToAllow
 				d = w.decide(req)
 			}
-			if d.Verdict.Kind == policy.Refused {
+			if d.Verdict.Kind == record.Refused {
 				if d.Verdict.Reason.Code != reason.Malformed {
 					t.Fatalf("apply refused with %v, want success or Malformed", d.Verdict.Reason)
 				}
@@ -574,7 +575,7 @@ func TestPropertyApplyNeverWidensMitigations(t *testing.T) {
 				// checkRecomputed makes the assertions. The counters only measure coverage.
 				checkRecomputed(t, twinNow, old, now)
 				switch {
-				case now.Phase == policy.Over:
+				case now.Phase == record.Over:
 					ended++
 				case len(now.Rules) != len(old.Rules):
 					narrowed++
@@ -598,13 +599,13 @@ func wideRTBHSafeguards(maxPieces int) *inventory.Safeguards {
 }
 
 // checkRecomputed checks a mitigation against the model and against its earlier version old.
-func checkRecomputed(t *testing.T, w *inventoryModel, old, now *policy.Mitigation) {
+func checkRecomputed(t *testing.T, w *inventoryModel, old, now *record.Mitigation) {
 	t.Helper()
 	acts := func(ps []netip.Prefix, a netip.Addr) bool {
 		return slices.ContainsFunc(ps, func(p netip.Prefix) bool { return p.Contains(a) })
 	}
 	var pieces, unprotected []netip.Prefix // both stay empty if the mitigation has ended
-	if now.Phase == policy.Active {
+	if now.Phase == record.Active {
 		pieces, unprotected = now.Cut.Pieces, now.Cut.Unprotected
 		total := 0.0
 		for _, rule := range now.Rules {
@@ -628,9 +629,9 @@ func checkRecomputed(t *testing.T, w *inventoryModel, old, now *policy.Mitigatio
 				t.Fatalf("M%d now covers %s, want no address that it did not cover before", now.ID, a)
 			case is && !may:
 				t.Fatalf("M%d covers %s, want it excluded as protected or foreign", now.ID, a)
-			case now.Phase == policy.Active && may && !is && !acts(unprotected, a):
+			case now.Phase == record.Active && may && !is && !acts(unprotected, a):
 				t.Fatalf("M%d neither covers %s nor lists it as unprotected, want one of the two", now.ID, a)
-			case now.Phase == policy.Over && now.End != policy.EndSuperseded && was && may:
+			case now.Phase == record.Over && now.End != record.EndSuperseded && was && may:
 				t.Fatalf("M%d ended (%s), want it to stay active for %s", now.ID, now.EndNote, a)
 			case acts(unprotected, a) && (!may || is):
 				t.Fatalf("M%d lists %s as unprotected: eligible = %v, covered = %v, want true and false", now.ID, a, may, is)

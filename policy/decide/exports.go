@@ -20,6 +20,7 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/links"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // This file gives other packages access to the declarations of the internal packages that they
@@ -98,7 +99,7 @@ type CanaryRequest = lifecycle.CanaryRequest
 
 // NextStep returns the earliest time of the next escalation step of m, and the reason why that step
 // was refused or is waiting.
-func NextStep(m *policy.Mitigation, s *policy.State) (at time.Time, waits reason.Reason) {
+func NextStep(m *record.Mitigation, s *policy.State) (at time.Time, waits reason.Reason) {
 	return lifecycle.NextStep(m, s)
 }
 
@@ -112,24 +113,24 @@ type RenewRequest = lifecycle.RenewRequest
 
 // Renews reports whether a signal with this verdict shows that the attack of the verdict's
 // mitigation continues, so that the mitigation is renewed for its full lifetime.
-func Renews(v *policy.Verdict, sig *attack.Signal) bool {
+func Renews(v *record.Verdict, sig *attack.Signal) bool {
 	return lifecycle.Renews(v, sig)
 }
 
 // RenewalDue reports whether the expiry of an active mitigation should be extended now, given the
 // time at which its attack was last reported.
-func RenewalDue(m *policy.Mitigation, reported time.Time, now time.Time) bool {
+func RenewalDue(m *record.Mitigation, reported time.Time, now time.Time) bool {
 	return lifecycle.RenewalDue(m, reported, now)
 }
 
 // FullUpstreams returns the sorted names of the upstreams whose circuits are saturated in the given
 // measurements.
-func FullUpstreams(s *policy.State, loads []policy.LinkLoad, now time.Time) []string {
+func FullUpstreams(s *policy.State, loads []record.LinkLoad, now time.Time) []string {
 	return lifecycle.FullUpstreams(s, loads, now)
 }
 
 // LargestFirst compares attack reports by descending rate, and then by mitigation ID.
-func LargestFirst(a policy.AttackReport, b policy.AttackReport) int {
+func LargestFirst(a record.AttackReport, b record.AttackReport) int {
 	return lifecycle.LargestFirst(a, b)
 }
 
@@ -157,7 +158,7 @@ type SignalRequest = signal.Request
 
 // Outdates checks whether the stored record of an attack makes the signal sig obsolete, by
 // comparing sequence numbers and digests.
-func Outdates(a *policy.Attack, s *policy.State, sig *attack.Signal, digest [32]byte, now time.Time) (Decision, bool) {
+func Outdates(a *record.Attack, s *policy.State, sig *attack.Signal, digest [32]byte, now time.Time) (Decision, bool) {
 	return signal.Outdates(a, s, sig, digest, now)
 }
 
@@ -237,13 +238,13 @@ type OffloadRequest = offload.Request
 
 // FillsFilteringUpstream reports whether l is a recent load, from a source that is not quarantined,
 // that saturates the circuit of a provider that accepts FlowSpec.
-func FillsFilteringUpstream(s *policy.State, l policy.LinkLoad, now time.Time) bool {
+func FillsFilteringUpstream(s *policy.State, l record.LinkLoad, now time.Time) bool {
 	return offload.FillsFilteringUpstream(s, l, now)
 }
 
 // WantedBaselineChecks returns the matches and customers whose baselines the leader must check
 // before it can start or widen a merged rule.
-func WantedBaselineChecks(s *policy.State) []policy.BaselineCheck {
+func WantedBaselineChecks(s *policy.State) []record.BaselineCheck {
 	return offload.WantedBaselineChecks(s)
 }
 

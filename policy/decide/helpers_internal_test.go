@@ -6,13 +6,14 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 func start() time.Time { return time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC) }
 
 // applyAt returns the State after log entry i with the changes cs, which is dated i seconds after
 // start.
-func applyAt(t *testing.T, s *policy.State, i policy.Index, cs ...policy.Change) *policy.State {
+func applyAt(t *testing.T, s *policy.State, i record.Index, cs ...policy.Change) *policy.State {
 	t.Helper()
 	next, err := s.Apply(policy.Entry{Index: i, At: start().Add(time.Duration(i) * time.Second)}, cs)
 	if err != nil {

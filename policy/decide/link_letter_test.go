@@ -7,11 +7,11 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/links"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // lettersDue formats the customer emails that r would queue, followed by the reasons for skipped
@@ -39,7 +39,7 @@ func TestRenumberingEmailsBecomeDueInOrder(t *testing.T) {
 	}
 	reachable := *c
 	reachable.Contacts = []string{noc, "+49 30 1234567", it}
-	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
+	w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
 		&reachable, &inventory.ProtectedBlock{Name: "lb-8", Kind: inventory.BlockLinks, Prefixes: pfxs("198.51.100.248/29")},
 	}})
 	// The function report lets days pass, on each of which the given links send traffic.
@@ -47,12 +47,12 @@ func TestRenumberingEmailsBecomeDueInOrder(t *testing.T) {
 		return func() {
 			for range days {
 				w.now = w.now.AddDate(0, 0, 1)
-				w.must(policy.Merged, reason.LinksReported, linkReport(links.DayOf(w.now)-1, sending...))
+				w.must(record.Merged, reason.LinksReported, linkReport(links.DayOf(w.now)-1, sending...))
 			}
 		}
 	}
 	queue := func() {
-		w.must(policy.Merged, reason.LettersQueued, &decide.QueueLettersRequest{Customers: []inventory.CustomerID{"uni-a"}, Again: true})
+		w.must(record.Merged, reason.LettersQueued, &decide.QueueLettersRequest{Customers: []inventory.CustomerID{"uni-a"}, Again: true})
 	}
 	// The function mailed records the result of the queued emails. An empty text means success.
 	mailed := func(failed string) func() {
@@ -63,8 +63,8 @@ func TestRenumberingEmailsBecomeDueInOrder(t *testing.T) {
 				done.Failed = failed
 				r.Letters = append(r.Letters, done)
 			}
-			w.must(policy.Merged, reason.Mailed, &r)
-			w.must(policy.Observed, reason.NothingToDo, &r)
+			w.must(record.Merged, reason.Mailed, &r)
+			w.must(record.Observed, reason.NothingToDo, &r)
 		}
 	}
 	const none = "; solo-c: the customer has no mail address: call them"
@@ -85,7 +85,7 @@ func TestRenumberingEmailsBecomeDueInOrder(t *testing.T) {
 		{"another email is requested", nil, decide.QueueLettersRequest{Block: "lb-7", Again: true}, "uni-a reminder " + noc + " " + it},
 		{"two weeks later", report(14, linkA), decide.QueueLettersRequest{Block: "lb-7"}, "uni-a reminder " + noc + " " + it},
 		{"a date is agreed on", func() {
-			w.must(policy.Merged, reason.LinksPlanned, &decide.PlanLinksRequest{Plan: links.Plan{Customer: "uni-a", Deadline: links.DayOf(w.now) + 2}})
+			w.must(record.Merged, reason.LinksPlanned, &decide.PlanLinksRequest{Plan: links.Plan{Customer: "uni-a", Deadline: links.DayOf(w.now) + 2}})
 		}, decide.QueueLettersRequest{Block: "lb-7"}, "uni-a: the customer plans to finish renumbering by 2026-05-21"},
 		{"the link stopped sending", report(20), decide.QueueLettersRequest{Block: "lb-7"}, "uni-a clean " + noc + " " + it},
 		{"the confirmation was sent", func() { queue(); mailed("")() }, decide.QueueLettersRequest{}, ""},

@@ -17,6 +17,7 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/links"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // today returns the day that contains noon.
@@ -49,11 +50,11 @@ func TestLinkStageFollowsUsagePlansAndFilters(t *testing.T) {
 	const linkA, linkC = "203.0.113.4/30", "192.0.2.200/30"
 	w := finalizedWorld(t)
 	for d := today() - 10; d < today(); d++ {
-		w.must(policy.Merged, reason.LinksReported, linkReport(d, linkA, linkC, "192.0.2.0/30"))
+		w.must(record.Merged, reason.LinksReported, linkReport(d, linkA, linkC, "192.0.2.0/30"))
 	}
 	// A repeated report and one that is too old change nothing.
-	w.must(policy.Observed, reason.NothingToDo, linkReport(today()-1, linkA, linkC))
-	w.must(policy.Observed, reason.NothingToDo, linkReport(today()-links.Kept, linkA))
+	w.must(record.Observed, reason.NothingToDo, linkReport(today()-1, linkA, linkC))
+	w.must(record.Observed, reason.NothingToDo, linkReport(today()-links.Kept, linkA))
 	clean, cleanV6 := "198.51.100.252/31 clean 2026-04-24", "2001:db8:100:ffff::/64 clean 2026-04-24"
 	steps := []struct {
 		name string
@@ -80,7 +81,7 @@ func TestLinkStageFollowsUsagePlansAndFilters(t *testing.T) {
 	}
 	for _, step := range steps {
 		if step.do != nil {
-			if d := w.decide(step.do); d.Verdict.Kind == policy.Refused {
+			if d := w.decide(step.do); d.Verdict.Kind == record.Refused {
 				t.Fatalf("%s: refused with %v, want success", step.name, d.Verdict.Reason)
 			}
 		}
@@ -94,13 +95,13 @@ func TestLinkStageFollowsUsagePlansAndFilters(t *testing.T) {
 	// of a nested block are covered by the outer block's filter.
 	more := &inventory.ProtectedBlock{Name: "lb-7", Kind: inventory.BlockLinks, Prefixes: pfxs("203.0.113.0/28", "198.51.100.252/30")}
 	inner := &inventory.ProtectedBlock{Name: "lb-8", Kind: inventory.BlockLinks, Prefixes: pfxs("203.0.113.4/30")}
-	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{more, inner}})
+	w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{more, inner}})
 	for p, want := range map[string]bool{linkA: true, "203.0.113.5/32": true, "198.51.100.252/31": false, "203.0.113.0/24": false} {
 		if b, ok := w.s.FilteredUpstream(pfx(p)); ok != want || ok && b.Name != "lb-7" {
 			t.Errorf("FilteredUpstream(%s) = %v, %v, want %v (block lb-7 if true)", p, b, ok, want)
 		}
 	}
-	w.must(policy.Merged, reason.LinksPlanned, &decide.FilterLinksRequest{Block: "lb-7", Filter: links.Denying})
+	w.must(record.Merged, reason.LinksPlanned, &decide.FilterLinksRequest{Block: "lb-7", Filter: links.Denying})
 	if _, ok := w.s.FilteredUpstream(pfx("198.51.100.252/31")); !ok {
 		t.Error("after recording the filter again: FilteredUpstream(198.51.100.252/31) = false, want true")
 	}
@@ -114,8 +115,8 @@ func TestLinkStageFollowsUsagePlansAndFilters(t *testing.T) {
 	if _, ok := w.s.FilteredUpstream(pfx(linkA)); !ok {
 		t.Errorf("after deleting the block: FilteredUpstream(%s) = false, want true", linkA)
 	}
-	w.must(policy.Merged, reason.LinksPlanned, &decide.FilterLinksRequest{Block: "lb-7"})
-	w.must(policy.Refused, reason.UnknownBlock, &decide.FilterLinksRequest{Block: "lb-7"})
+	w.must(record.Merged, reason.LinksPlanned, &decide.FilterLinksRequest{Block: "lb-7"})
+	w.must(record.Refused, reason.UnknownBlock, &decide.FilterLinksRequest{Block: "lb-7"})
 }
 
 // TestLinkPlansFiltersAndReportsAreValidated checks the reason code and text for valid and invalid
@@ -185,25 +186,25 @@ func TestRemovedCustomersPlanDoesNotAffectOthers(t *testing.T) {
 	}
 	attacked := signal("a", 1, attack.VectorSYNFlood, pfxs("100.64.0.7/32"))
 	// No policy may blackhole an address to which a plan moves its customer.
-	w.must(policy.Merged, reason.LinksPlanned, plan("zeta", "100.64.0.7/32"))
-	w.must(policy.Refused, reason.MovesTo, attacked)
+	w.must(record.Merged, reason.LinksPlanned, plan("zeta", "100.64.0.7/32"))
+	w.must(record.Refused, reason.MovesTo, attacked)
 	// The customer alpha takes over the prefix from zeta, and makes the same plan.
-	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{alpha}, Deletes: []inventory.DocumentRef{zeta.Ref()}})
-	w.must(policy.Merged, reason.LinksPlanned, plan("alpha", "100.64.0.7/32"))
-	w.must(policy.Refused, reason.MovesTo, attacked)
+	w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{alpha}, Deletes: []inventory.DocumentRef{zeta.Ref()}})
+	w.must(record.Merged, reason.LinksPlanned, plan("alpha", "100.64.0.7/32"))
+	w.must(record.Refused, reason.MovesTo, attacked)
 	w.s = restored(t, w.s)
-	w.must(policy.Refused, reason.MovesTo, attacked)
+	w.must(record.Refused, reason.MovesTo, attacked)
 	// A plan without addresses deletes the plan. Only that of zeta is then left.
-	w.must(policy.Merged, reason.LinksPlanned, plan("alpha"))
-	w.must(policy.Refused, reason.UnknownCustomer, plan("zeta", "100.64.0.8/32"))
+	w.must(record.Merged, reason.LinksPlanned, plan("alpha"))
+	w.must(record.Refused, reason.UnknownCustomer, plan("zeta", "100.64.0.8/32"))
 	for _, s := range []*policy.State{w.s, restored(t, w.s)} {
-		if d := decide.Decide(s, attacked, policy.Entry{Index: w.index + 1, At: w.now, By: "detector/fnm-1"}); d.Verdict.Kind != policy.Mitigated {
+		if d := decide.Decide(s, attacked, policy.Entry{Index: w.index + 1, At: w.now, By: "detector/fnm-1"}); d.Verdict.Kind != record.Mitigated {
 			t.Errorf("signal for the new owner: reason = %v, want verdict Mitigated despite the removed customer's plan", d.Verdict.Reason)
 		}
 	}
 	// The plan of the removed customer can be deleted, once.
-	w.must(policy.Merged, reason.LinksPlanned, plan("zeta"))
-	w.must(policy.Refused, reason.UnknownCustomer, plan("zeta"))
+	w.must(record.Merged, reason.LinksPlanned, plan("zeta"))
+	w.must(record.Refused, reason.UnknownCustomer, plan("zeta"))
 }
 
 // TestPolicyDoesNotBlackholeRenumberedAddress checks that no policy blackholes the address to which
@@ -227,35 +228,35 @@ func TestPolicyDoesNotBlackholeRenumberedAddress(t *testing.T) {
 	w.decide(&decide.PlanLinksRequest{Plan: links.Plan{Customer: "uni-a", MovesTo: pfxs("198.51.100.10/32")}})
 
 	// A policy that starts with a blackhole is refused, or leaves the address out.
-	d := w.must(policy.Refused, reason.MovesTo, signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.10/32")))
+	d := w.must(record.Refused, reason.MovesTo, signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.10/32")))
 	expectText(t, d.Verdict.Reason, "customer uni-a moves from the addresses of its links to 198.51.100.10", "start it manually")
-	d = w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, attack.VectorSYNFlood, pfxs("198.51.100.10/32", "198.51.100.20/32")))
+	d = w.must(record.Mitigated, reason.Mitigated, signal("b", 1, attack.VectorSYNFlood, pfxs("198.51.100.10/32", "198.51.100.20/32")))
 	if diff := cmp.Diff(pfxs("198.51.100.20/32"), d.Mitigations[0].Cut.Pieces, cmp.Comparer(func(a, b netip.Prefix) bool { return a == b })); diff != "" {
 		t.Errorf("blackholed destinations (-want +got):\n%s", diff)
 	}
 
 	// A rate limit on the address does not escalate to a blackhole.
-	d = w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, attack.VectorUDPFlood, pfxs("198.51.100.10/32")))
+	d = w.must(record.Mitigated, reason.Mitigated, signal("c", 1, attack.VectorUDPFlood, pfxs("198.51.100.10/32")))
 	id := d.Verdict.Mitigation
 	w.now = w.now.Add(2 * time.Minute)
-	w.decide(&decide.EscalateRequest{Reports: []policy.AttackReport{{ID: id, At: w.now}}})
+	w.decide(&decide.EscalateRequest{Reports: []record.AttackReport{{ID: id, At: w.now}}})
 	if m := w.mitigation(id); m.Step != 0 || m.Blocked.Code != reason.MovesTo {
 		t.Errorf("M%d is at step %d, blocked by %v, want step 0 and MovesTo", id, m.Step, m.Blocked)
 	}
 
 	// A mark filters nothing, so the mitigation can drop that address and escalate for the other
 	// target.
-	d = w.must(policy.Mitigated, reason.Mitigated, signal("d", 1, attack.VectorICMPFlood, pfxs("198.51.100.10/32", "198.51.100.30/32")))
+	d = w.must(record.Mitigated, reason.Mitigated, signal("d", 1, attack.VectorICMPFlood, pfxs("198.51.100.10/32", "198.51.100.30/32")))
 	id = d.Verdict.Mitigation
 	w.now = w.now.Add(2 * time.Minute)
-	w.decide(&decide.EscalateRequest{Reports: []policy.AttackReport{{ID: id, At: w.now}}})
+	w.decide(&decide.EscalateRequest{Reports: []record.AttackReport{{ID: id, At: w.now}}})
 	if m := w.mitigation(id); m.Step != 1 || !slices.Equal(m.Cut.Pieces, pfxs("198.51.100.30/32")) {
 		t.Errorf("M%d is at step %d for %v, blocked by %v, want step 1 for 198.51.100.30/32", id, m.Step, m.Cut.Pieces, m.Blocked)
 	}
 
 	// An operator's blackhole starts, and both it and a later plan carry a warning.
 	byHand := &decide.StartRequest{Targets: pfxs("198.51.100.10/32"), Action: attack.Action{Kind: attack.RTBH}}
-	d = w.must(policy.Mitigated, reason.Started, byHand)
+	d = w.must(record.Mitigated, reason.Started, byHand)
 	m := w.mitigation(d.Verdict.Mitigation)
 	if text := w.s.CutsOff(m); !strings.Contains(text, "customer uni-a moves from the addresses of its links to 198.51.100.10") || !slices.Contains(m.Notes, text) {
 		t.Errorf("CutsOff() = %q, notes = %q, want a warning about the move to 198.51.100.10 in both", text, m.Notes)

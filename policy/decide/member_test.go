@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // finalizedWorld returns a world at LevelMax with baseDocs, to which docs are then applied.
@@ -18,20 +19,20 @@ func finalizedWorld(t testing.TB, docs ...inventory.Document) *world {
 	t.Helper()
 	w := newWorld(t)
 	if docs != nil {
-		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: docs})
+		w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: docs})
 	}
 	return w
 }
 
 func joinRequest(name string) *decide.JoinRequest {
-	return &decide.JoinRequest{Member: policy.Member{Name: name, RaftAddress: name + ":7500", APIAddress: name + ":7400"}}
+	return &decide.JoinRequest{Member: record.Member{Name: name, RaftAddress: name + ":7500", APIAddress: name + ":7400"}}
 }
 
 // voters parses a list of node names. The suffix "*" marks the leader, and "-" a node that does not
 // respond.
-func voters(text string) (out []policy.Voter) {
+func voters(text string) (out []record.Voter) {
 	for name := range strings.FieldsSeq(text) {
-		v := policy.Voter{Name: strings.TrimRight(name, "*-"), Answers: !strings.HasSuffix(name, "-"), Leads: strings.HasSuffix(name, "*")}
+		v := record.Voter{Name: strings.TrimRight(name, "*-"), Answers: !strings.HasSuffix(name, "-"), Leads: strings.HasSuffix(name, "*")}
 		out = append(out, v)
 	}
 	return out
@@ -42,9 +43,9 @@ func voters(text string) (out []policy.Voter) {
 func TestFinalizeRaisesClusterLevel(t *testing.T) {
 	t.Parallel()
 	w := worldAt(t, policy.LevelMin, baseDocs()...)
-	w.must(policy.Refused, reason.Level, &decide.FinalizeRequest{Level: policy.LevelMax + 1})
-	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
-	w.must(policy.Merged, reason.Unchanged, &decide.FinalizeRequest{Level: policy.LevelMax})
+	w.must(record.Refused, reason.Level, &decide.FinalizeRequest{Level: policy.LevelMax + 1})
+	w.must(record.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
+	w.must(record.Merged, reason.Unchanged, &decide.FinalizeRequest{Level: policy.LevelMax})
 	if _, begun := w.s.AuditHead(); !begun || w.s.Level() != policy.LevelMax {
 		t.Errorf("after finalizing: Level() = %d, audit begun = %t, want LevelMax and true", w.s.Level(), begun)
 	}
@@ -62,28 +63,28 @@ func TestMembersAreRecordedAndJoinsValidated(t *testing.T) {
 	w := finalizedWorld(t)
 	// The initial members are recorded once. Later records change nothing.
 	w.by = "member/n1"
-	w.decide(&decide.RecordRequest{Members: []policy.Member{joinRequest("n1").Member, joinRequest("n2").Member}})
-	if d := w.decide(&decide.RecordRequest{Members: []policy.Member{joinRequest("n9").Member}}); len(d.Changes) != 0 {
+	w.decide(&decide.RecordRequest{Members: []record.Member{joinRequest("n1").Member, joinRequest("n2").Member}})
+	if d := w.decide(&decide.RecordRequest{Members: []record.Member{joinRequest("n9").Member}}); len(d.Changes) != 0 {
 		t.Errorf("second RecordRequest: decision = %+v, want no changes", d)
 	}
-	if d := w.decide(&decide.RecordRequest{Members: []policy.Member{{Name: "n1", RaftAddress: "elsewhere:7500", APIAddress: "elsewhere:7400"}}}); len(d.Changes) != 0 {
+	if d := w.decide(&decide.RecordRequest{Members: []record.Member{{Name: "n1", RaftAddress: "elsewhere:7500", APIAddress: "elsewhere:7400"}}}); len(d.Changes) != 0 {
 		t.Errorf("RecordRequest with a new address for one of two members: decision = %+v, want no changes", d)
 	}
 	w.by = "admin/root"
-	w.must(policy.Merged, reason.MemberJoins, joinRequest("n3"))
-	w.must(policy.Merged, reason.Unchanged, joinRequest("n3"))
+	w.must(record.Merged, reason.MemberJoins, joinRequest("n3"))
+	w.must(record.Merged, reason.Unchanged, joinRequest("n3"))
 	// A new member may not use the address of another, but a member may change its own.
 	twice := joinRequest("n4")
 	twice.Member.APIAddress = "n3:7400"
-	expectText(t, w.must(policy.Refused, reason.MemberExists, twice).Verdict.Reason, "n3", "n4")
+	expectText(t, w.must(record.Refused, reason.MemberExists, twice).Verdict.Reason, "n3", "n4")
 	moved := joinRequest("n3")
 	moved.Member.APIAddress = "elsewhere:7400"
-	w.must(policy.Merged, reason.MemberJoins, moved)
+	w.must(record.Merged, reason.MemberJoins, moved)
 	if m, _ := w.s.Member("n3"); m.APIAddress != "elsewhere:7400" || m.By != "admin/root" {
 		t.Errorf("Member(n3) = %+v, want API address elsewhere:7400, set by admin/root", m)
 	}
 	// The name is invalid and the API address is missing.
-	d := w.decide(&decide.JoinRequest{Member: policy.Member{Name: "a/b", RaftAddress: "x"}})
+	d := w.decide(&decide.JoinRequest{Member: record.Member{Name: "a/b", RaftAddress: "x"}})
 	var fields []string
 	for _, v := range d.Violations {
 		fields = append(fields, v.Field)
@@ -91,10 +92,10 @@ func TestMembersAreRecordedAndJoinsValidated(t *testing.T) {
 	if diff := cmp.Diff([]string{"name", "api_address"}, fields); diff != "" {
 		t.Errorf("fields with violations (-want +got):\n%s", diff)
 	}
-	for i := w.s.MemberCount(); i < policy.MaxMembers; i++ {
-		w.must(policy.Merged, reason.MemberJoins, joinRequest(fmt.Sprintf("m%d", i)))
+	for i := w.s.MemberCount(); i < record.MaxMembers; i++ {
+		w.must(record.Merged, reason.MemberJoins, joinRequest(fmt.Sprintf("m%d", i)))
 	}
-	w.must(policy.Refused, reason.MemberLimit, joinRequest("more"))
+	w.must(record.Refused, reason.MemberLimit, joinRequest("more"))
 	again, err := policy.Restore(func(yield func(policy.Record, error) bool) {
 		for r := range w.s.Records() {
 			if !yield(r, nil) {
@@ -102,7 +103,7 @@ func TestMembersAreRecordedAndJoinsValidated(t *testing.T) {
 			}
 		}
 	})
-	if err != nil || again.Digest() != w.s.Digest() || again.MemberCount() != policy.MaxMembers || again.Level() != w.s.Level() {
+	if err != nil || again.Digest() != w.s.Digest() || again.MemberCount() != record.MaxMembers || again.Level() != w.s.Level() {
 		t.Errorf("Restore error = %v, want nil and the same digest, member count and level", err)
 	}
 }
@@ -132,7 +133,7 @@ func TestRemoveMemberKeepsQuorum(t *testing.T) {
 			t.Parallel()
 			w := finalizedWorld(t)
 			for _, n := range []string{"n1", "n2", "n3"} {
-				w.must(policy.Merged, reason.MemberJoins, joinRequest(n))
+				w.must(record.Merged, reason.MemberJoins, joinRequest(n))
 			}
 			d := w.decide(&decide.RemoveRequest{Name: row.remove, Voters: voters(row.voters)})
 			if d.Verdict.Reason.Code != row.code {
@@ -144,8 +145,8 @@ func TestRemoveMemberKeepsQuorum(t *testing.T) {
 				t.Errorf("member %+v: removed = %t, want %t", m, is, !is)
 			}
 			if known && !m.Removed.IsZero() {
-				w.must(policy.Observed, reason.NothingToDo, &decide.RemoveRequest{Name: row.remove, Voters: voters(row.voters)})
-				w.must(policy.Merged, reason.MemberJoins, joinRequest(row.remove))
+				w.must(record.Observed, reason.NothingToDo, &decide.RemoveRequest{Name: row.remove, Voters: voters(row.voters)})
+				w.must(record.Merged, reason.MemberJoins, joinRequest(row.remove))
 			}
 		})
 	}
@@ -157,21 +158,21 @@ func TestJustRemovedMemberDoesNotCountForQuorum(t *testing.T) {
 	t.Parallel()
 	w := finalizedWorld(t)
 	for _, n := range []string{"n1", "n2", "n3"} {
-		w.must(policy.Merged, reason.MemberJoins, joinRequest(n))
+		w.must(record.Merged, reason.MemberJoins, joinRequest(n))
 	}
 	// The function remove requests the removal of the named member while raft lists the given
 	// voters ("*" marks the leader), and checks the verdict and its text.
-	remove := func(kind policy.VerdictKind, code reason.Code, name, votes string, text ...string) {
+	remove := func(kind record.VerdictKind, code reason.Code, name, votes string, text ...string) {
 		t.Helper()
 		d := w.must(kind, code, &decide.RemoveRequest{Name: name, Voters: voters(votes)})
 		expectText(t, d.Verdict.Reason, text...)
 	}
-	remove(policy.Ended, reason.MemberRemoved, "n3", "n1* n2 n3")
-	remove(policy.Refused, reason.QuorumLost, "n2", "n1* n2 n3", "n3 was removed a moment ago", "try again")
-	w.must(policy.Refused, reason.NoSuccessor, &decide.MoveLeaderRequest{To: "n3", Voters: voters("n1* n2 n3")})
-	remove(policy.Ended, reason.MemberRemoved, "n2", "n1* n2", "1 is left to vote: n1")
+	remove(record.Ended, reason.MemberRemoved, "n3", "n1* n2 n3")
+	remove(record.Refused, reason.QuorumLost, "n2", "n1* n2 n3", "n3 was removed a moment ago", "try again")
+	w.must(record.Refused, reason.NoSuccessor, &decide.MoveLeaderRequest{To: "n3", Voters: voters("n1* n2 n3")})
+	remove(record.Ended, reason.MemberRemoved, "n2", "n1* n2", "1 is left to vote: n1")
 	for _, votes := range []string{"n1* n2 n3", "n1* n2", "n1*"} {
-		remove(policy.Refused, reason.QuorumLost, "n1", votes, "only voting member")
+		remove(record.Refused, reason.QuorumLost, "n1", votes, "only voting member")
 	}
 }
 
@@ -183,8 +184,8 @@ func TestOldestRemovedMembersArePruned(t *testing.T) {
 	// The State remembers at most 64 removed members.
 	for i := range 70 {
 		name := fmt.Sprintf("m%d", i)
-		w.must(policy.Merged, reason.MemberJoins, joinRequest(name))
-		w.must(policy.Ended, reason.MemberRemoved, &decide.RemoveRequest{Name: name, Voters: voters("n1*")})
+		w.must(record.Merged, reason.MemberJoins, joinRequest(name))
+		w.must(record.Ended, reason.MemberRemoved, &decide.RemoveRequest{Name: name, Voters: voters("n1*")})
 		w.now = w.now.Add(1)
 	}
 	_, first := w.s.Member("m0")

@@ -10,11 +10,11 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 func match(t testing.TB, text string) flowspec.Match {
@@ -53,7 +53,7 @@ func TestOverlapNoteMatchesAnnouncedRoute(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			w := newWorld(t)
 			w.decide(row.first)
-			if d := w.decide(row.then); d.Verdict.Kind != policy.Mitigated {
+			if d := w.decide(row.then); d.Verdict.Kind != record.Mitigated {
 				t.Fatalf("verdict = %s (%s), want Mitigated", verdictName(d.Verdict.Kind), d.Verdict.Reason.Text)
 			}
 			notes := reason.Reason{Text: strings.Join(w.mitigation(2).Notes, "\n")}
@@ -104,11 +104,11 @@ func TestLosingHalfOfCustomerLinksNeedsConfirmation(t *testing.T) {
 			w := newWorld(t, base...)
 			req := &decide.ApplyRequest{Documents: row.docs}
 			if row.need > 0 {
-				d := w.must(policy.Refused, reason.RemovalsNeedNumber, req)
+				d := w.must(record.Refused, reason.RemovalsNeedNumber, req)
 				expectText(t, d.Verdict.Reason, row.says)
 				req.AllowRemovals = row.need
 			}
-			if d := w.must(policy.Mitigated, reason.Applied, req); d.Plan.RemovalsToAllow != row.need {
+			if d := w.must(record.Mitigated, reason.Applied, req); d.Plan.RemovalsToAllow != row.need {
 				t.Errorf("Plan.RemovalsToAllow = %d, want %d", d.Plan.RemovalsToAllow, row.need)
 			}
 		})
@@ -120,12 +120,12 @@ func TestLosingHalfOfCustomerLinksNeedsConfirmation(t *testing.T) {
 func TestPlanOfNoOpApplyReportsExistingLinkCount(t *testing.T) {
 	// The world already holds baseDocs: 10 documents with 4 links.
 	w := newWorld(t)
-	d := w.must(policy.Merged, reason.Unchanged, &decide.ApplyRequest{Documents: baseDocs(), Prune: true})
+	d := w.must(record.Merged, reason.Unchanged, &decide.ApplyRequest{Documents: baseDocs(), Prune: true})
 	if d.Plan.LinksBefore != 4 || d.Plan.LinksAfter != 4 || len(d.Changes) != 0 {
 		t.Errorf("links %d -> %d with %d changes, want 4 -> 4 with 0", d.Plan.LinksBefore, d.Plan.LinksAfter, len(d.Changes))
 	}
 	expectText(t, d.Verdict.Reason, "all 10 documents are up to date: nothing to change")
-	d = w.must(policy.Merged, reason.Unchanged, &decide.ApplyRequest{Documents: baseDocs()[:1]})
+	d = w.must(record.Merged, reason.Unchanged, &decide.ApplyRequest{Documents: baseDocs()[:1]})
 	expectText(t, d.Verdict.Reason, "the document is up to date: nothing to change")
 }
 
@@ -164,13 +164,13 @@ func TestPlanListsRemovedProtectedSpace(t *testing.T) {
 			}
 			w := newWorld(t, docs...)
 			req := &decide.ApplyRequest{Documents: []inventory.Document{block("b", row.now...)}}
-			d := w.must(policy.Refused, reason.RemovalsNeedNumber, req)
+			d := w.must(record.Refused, reason.RemovalsNeedNumber, req)
 			if diff := cmp.Diff(pfxs(row.gone...), d.Plan.ProtectedRemoved, comparePrefixes()); diff != "" {
 				t.Errorf("Plan.ProtectedRemoved (-want +got):\n%s", diff)
 			}
 			expectText(t, d.Verdict.Reason, "of protected blocks: "+strings.Join(row.gone, ", ")+" would be unprotected")
 			req.AllowRemovals = row.allow
-			w.must(policy.Mitigated, reason.Applied, req)
+			w.must(record.Mitigated, reason.Applied, req)
 		})
 	}
 }
@@ -186,23 +186,23 @@ func TestPlanListsMitigationsLeftWithoutRouter(t *testing.T) {
 		name string
 		docs []inventory.Document
 		gone int // number of groups that lose their last router, which the apply must confirm
-		want []policy.MitigationID
+		want []record.MitigationID
 		says string
 	}{
-		{"its only router", baseDocsWithout([]string{"transit-1"}), 1, []policy.MitigationID{1}, "M1 is left without any router: nothing enforces it"},
-		{"all routers of one family", baseDocsWithout([]string{"edge-1", "edge-2", "amplification", "floods"}), 1, []policy.MitigationID{3}, "M3 is left without any router"},
-		{"all routers", baseDocsWithout([]string{"edge-1", "edge-2", "transit-1", "amplification", "floods"}), 2, []policy.MitigationID{1, 2, 3}, "M1, M2, M3 are left without any router: nothing enforces them"},
+		{"its only router", baseDocsWithout([]string{"transit-1"}), 1, []record.MitigationID{1}, "M1 is left without any router: nothing enforces it"},
+		{"all routers of one family", baseDocsWithout([]string{"edge-1", "edge-2", "amplification", "floods"}), 1, []record.MitigationID{3}, "M3 is left without any router"},
+		{"all routers", baseDocsWithout([]string{"edge-1", "edge-2", "transit-1", "amplification", "floods"}), 2, []record.MitigationID{1, 2, 3}, "M1, M2, M3 are left without any router: nothing enforces them"},
 		{"one of several", baseDocsWithout([]string{"edge-2"}), 0, nil, ""},
-		{"another group", append(baseDocsWithout([]string{"transit-1"}), router("transit-1", "edge", "127.0.0.13", 20, flowspec.IPv4)), 0, []policy.MitigationID{1}, "M1 is left"},
+		{"another group", append(baseDocsWithout([]string{"transit-1"}), router("transit-1", "edge", "127.0.0.13", 20, flowspec.IPv4)), 0, []record.MitigationID{1}, "M1 is left"},
 		{"another router in its place", append(baseDocsWithout([]string{"transit-1"}), router("transit-2", "transit", "127.0.0.13", 20, flowspec.IPv4)), 0, nil, ""},
 	}
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
 			w := newWorld(t)
-			w.must(policy.Mitigated, reason.Started, transit)
-			w.must(policy.Mitigated, reason.Started, discard("198.51.100.8/32"))
-			w.must(policy.Mitigated, reason.Started, discard("2001:db8:100::8/128"))
-			d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: row.docs, Prune: true, AllowRemovals: row.gone})
+			w.must(record.Mitigated, reason.Started, transit)
+			w.must(record.Mitigated, reason.Started, discard("198.51.100.8/32"))
+			w.must(record.Mitigated, reason.Started, discard("2001:db8:100::8/128"))
+			d := w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: row.docs, Prune: true, AllowRemovals: row.gone})
 			if diff := cmp.Diff(row.want, d.Plan.Unenforced); diff != "" {
 				t.Errorf("Plan.Unenforced (-want +got):\n%s", diff)
 			}
@@ -210,7 +210,7 @@ func TestPlanListsMitigationsLeftWithoutRouter(t *testing.T) {
 			if row.says == "" && strings.Contains(d.Verdict.Reason.Text, "without any router") {
 				t.Errorf("reason = %q, want no \"without any router\"", d.Verdict.Reason.Text)
 			}
-			more := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{inventory.DefaultSafeguards()}})
+			more := w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{inventory.DefaultSafeguards()}})
 			if len(more.Plan.Unenforced) > 0 {
 				t.Errorf("later unrelated apply: Plan.Unenforced = %v, want none", more.Plan.Unenforced)
 			}
@@ -222,17 +222,17 @@ func TestPlanListsMitigationsLeftWithoutRouter(t *testing.T) {
 // target, the verdict states whether its old mitigation ends or stays for other causes.
 func TestVerdictReportsOldMitigationWhenAttackMoves(t *testing.T) {
 	w := newWorld(t)
-	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
-	d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 2, dns, pfxs("198.51.100.8/32")))
+	w.must(record.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
+	d := w.must(record.Mitigated, reason.Mitigated, signal("a", 2, dns, pfxs("198.51.100.8/32")))
 	expectText(t, d.Verdict.Reason, "; M1 is superseded and ends")
-	if m := w.mitigation(2); strings.Contains(m.Reason.Text, "superseded") || w.mitigation(1).End != policy.EndSuperseded {
+	if m := w.mitigation(2); strings.Contains(m.Reason.Text, "superseded") || w.mitigation(1).End != record.EndSuperseded {
 		t.Errorf("M2.Reason = %q, M1.End = %q, want no \"superseded\" in the reason and EndSuperseded", m.Reason.Text, w.mitigation(1).End)
 	}
 	// Attack b joins M2 and moves on to M3, while attack a keeps M2 active. Then b moves back.
-	w.must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.8/32")))
-	d = w.must(policy.Mitigated, reason.Mitigated, signal("b", 2, dns, pfxs("198.51.100.9/32")))
+	w.must(record.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.8/32")))
+	d = w.must(record.Mitigated, reason.Mitigated, signal("b", 2, dns, pfxs("198.51.100.9/32")))
 	expectText(t, d.Verdict.Reason, "; M2 stays for 1 other cause")
-	d = w.must(policy.Merged, reason.Merged, signal("b", 3, dns, pfxs("198.51.100.8/32")))
+	d = w.must(record.Merged, reason.Merged, signal("b", 3, dns, pfxs("198.51.100.8/32")))
 	expectText(t, d.Verdict.Reason, "; M3 is superseded and ends")
 }
 
@@ -240,19 +240,19 @@ func TestVerdictReportsOldMitigationWhenAttackMoves(t *testing.T) {
 // number is too low states that nothing ended.
 func TestStaleEndSignalReportsThatNothingEnded(t *testing.T) {
 	w := newWorld(t)
-	w.must(policy.Mitigated, reason.Mitigated, signal("a", 5, dns, pfxs("198.51.100.7/32")))
+	w.must(record.Mitigated, reason.Mitigated, signal("a", 5, dns, pfxs("198.51.100.7/32")))
 	// The attack was last reported with sequence number 5, so an end needs a higher one.
 	stays := "nothing ended: M1 stays active until an end with a number above 5 comes"
-	expectText(t, w.must(policy.Observed, reason.Stale, end("a", 4)).Verdict.Reason, stays)
-	expectText(t, w.must(policy.Refused, reason.SeqConflict, end("a", 5)).Verdict.Reason, stays)
-	if d := w.must(policy.Observed, reason.Stale, signal("a", 4, dns, pfxs("198.51.100.7/32"))); strings.Contains(d.Verdict.Reason.Text, "ended") {
+	expectText(t, w.must(record.Observed, reason.Stale, end("a", 4)).Verdict.Reason, stays)
+	expectText(t, w.must(record.Refused, reason.SeqConflict, end("a", 5)).Verdict.Reason, stays)
+	if d := w.must(record.Observed, reason.Stale, signal("a", 4, dns, pfxs("198.51.100.7/32"))); strings.Contains(d.Verdict.Reason.Text, "ended") {
 		t.Errorf("verdict on a stale update = %q, want no mention of \"ended\"", d.Verdict.Reason.Text)
 	}
 	// The text changes once M1 is withdrawn, and again once the end is recorded.
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
-	expectText(t, w.must(policy.Observed, reason.Stale, end("a", 4)).Verdict.Reason, "nothing ended: send the end with a number above 5")
-	w.must(policy.Ended, reason.AttackOver, end("a", 6))
-	expectText(t, w.must(policy.Observed, reason.Stale, end("a", 4)).Verdict.Reason, "nothing ended now: the end of the attack was recorded before")
+	w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+	expectText(t, w.must(record.Observed, reason.Stale, end("a", 4)).Verdict.Reason, "nothing ended: send the end with a number above 5")
+	w.must(record.Ended, reason.AttackOver, end("a", 6))
+	expectText(t, w.must(record.Observed, reason.Stale, end("a", 4)).Verdict.Reason, "nothing ended now: the end of the attack was recorded before")
 }
 
 // TestStartWithImpossibleMatchIsRefused checks that a manual request is refused if its match can
@@ -263,7 +263,7 @@ func TestStartWithImpossibleMatchIsRefused(t *testing.T) {
 		t.Run(text, func(t *testing.T) {
 			req := discard("198.51.100.7/32")
 			req.Match = match(t, text)
-			d := w.must(policy.Refused, reason.Contradiction, req)
+			d := w.must(record.Refused, reason.Contradiction, req)
 			if d.Verdict.Reason.Text != req.Match.Canonical().Conflict() {
 				t.Errorf("reason = %q, want %q", d.Verdict.Reason.Text, req.Match.Canonical().Conflict())
 			}
@@ -271,11 +271,11 @@ func TestStartWithImpossibleMatchIsRefused(t *testing.T) {
 	}
 	req := discard("198.51.100.7/32")
 	req.Match = match(t, "dst 198.51.100.7/32 proto udp")
-	d := w.must(policy.Refused, reason.Malformed, req)
+	d := w.must(record.Refused, reason.Malformed, req)
 	expectText(t, d.Verdict.Reason, `match: the match must not contain a destination, but has "dst 198.51.100.7/32"; move the destination to the targets`)
 	// The list is too long. A semicolon introduces each suggested fix.
 	req.Match = match(t, "ipv4 dport 1|3|5|7|9|11")
-	d = w.must(policy.Refused, reason.Malformed, req)
+	d = w.must(record.Refused, reason.Malformed, req)
 	if n := strings.Count(d.Verdict.Reason.Text, ";"); n != 1 {
 		t.Errorf("got %d suggested fixes in %q, want 1", n, d.Verdict.Reason.Text)
 	}
@@ -287,14 +287,14 @@ func TestLifetimeBelowOneSecondIsRefused(t *testing.T) {
 	w := newWorld(t)
 	req := discard("198.51.100.7/32")
 	req.Lifetime = time.Millisecond
-	d := w.must(policy.Refused, reason.Malformed, req)
+	d := w.must(record.Refused, reason.Malformed, req)
 	want := []reason.Violation{{Field: "lifetime", Problem: "the lifetime 1ms is shorter than 1s", Fix: "send at least 1s"}}
 	if diff := cmp.Diff(want, d.Violations); diff != "" {
 		t.Errorf("violations of the start (-want +got):\n%s", diff)
 	}
 	req.Lifetime = time.Second
-	w.must(policy.Mitigated, reason.Started, req)
-	d = w.must(policy.Refused, reason.Malformed, &decide.ExtendRequest{ID: 1, Lifetime: time.Second - 1})
+	w.must(record.Mitigated, reason.Started, req)
+	d = w.must(record.Refused, reason.Malformed, &decide.ExtendRequest{ID: 1, Lifetime: time.Second - 1})
 	expectText(t, d.Verdict.Reason, "lifetime: the lifetime 999.999999ms is shorter than 1s; send at least 1s")
 }
 
@@ -302,11 +302,11 @@ func TestLifetimeBelowOneSecondIsRefused(t *testing.T) {
 // with their principal, time and reason, and that other notes are kept.
 func TestNotesRecordLatestExtensions(t *testing.T) {
 	w := newWorld(t)
-	before := slices.Clone(w.must(policy.Mitigated, reason.Started, discard("198.51.100.7/32")).Mitigations[0].Notes)
+	before := slices.Clone(w.must(record.Mitigated, reason.Started, discard("198.51.100.7/32")).Mitigations[0].Notes)
 	if len(before) == 0 {
 		t.Fatal("the new mitigation has no notes, want at least one for this test")
 	}
-	w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 1, Lifetime: time.Hour})
+	w.must(record.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 1, Lifetime: time.Hour})
 	first := "extended by operator/alice at 2026-05-04T12:00:00Z to end in 1h: ticket 4711"
 	if diff := cmp.Diff(append(slices.Clone(before), first), w.mitigation(1).Notes); diff != "" {
 		t.Errorf("notes after one extension (-want +got):\n%s", diff)
@@ -315,7 +315,7 @@ func TestNotesRecordLatestExtensions(t *testing.T) {
 	for i := range decide.MaxExtensions {
 		old := w.mitigation(1)
 		kept := slices.Clone(old.Notes)
-		w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 1, Lifetime: time.Duration(i+1) * time.Minute})
+		w.must(record.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 1, Lifetime: time.Duration(i+1) * time.Minute})
 		if !slices.Equal(kept, old.Notes) {
 			t.Fatalf("notes of the earlier record = %q, want them unchanged as %q", old.Notes, kept)
 		}
@@ -352,6 +352,6 @@ func TestVerdictsUseSingularAndPlural(t *testing.T) {
 func TestRequestsForUnknownMitigationAreRefused(t *testing.T) {
 	w := newWorld(t)
 	for _, req := range []decide.Request{&decide.WithdrawRequest{ID: 9}, &decide.ExtendRequest{ID: 9, Lifetime: time.Hour}} {
-		expectText(t, w.must(policy.Refused, reason.UnknownMitigation, req).Verdict.Reason, "there is no mitigation M9")
+		expectText(t, w.must(record.Refused, reason.UnknownMitigation, req).Verdict.Reason, "there is no mitigation M9")
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // lengthRequest returns a manual discard that matches on packet length. No vector's rule does so,
@@ -64,7 +65,7 @@ func TestUnusualManualRuleGoesToCanaryFirst(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			w := finalizedWorld(t, row.docs...)
 			d := w.decide(row.req)
-			if d.Verdict.Kind != policy.Mitigated {
+			if d.Verdict.Kind != record.Mitigated {
 				t.Fatalf("verdict = %+v, want Mitigated", d.Verdict)
 			}
 			if got := held(w); !slices.Equal(got, row.held) {
@@ -80,18 +81,18 @@ func TestUnusualManualRuleGoesToCanaryFirst(t *testing.T) {
 	// is CanaryTime plus a BGP hold time of 30s and 30s of slack.
 	for _, borne := range []bool{true, false} {
 		w := finalizedWorld(t, docsWithSafeguards(func(d *inventory.Safeguards) { d.CanaryTime = time.Minute })...)
-		w.must(policy.Mitigated, reason.Started, lengthRequest())
-		if m := w.mitigation(1); m.Canary != (policy.Canary{Router: "edge-1", For: time.Minute, Until: w.now.Add(2 * time.Minute)}) || w.s.CanaryCount() != 1 {
+		w.must(record.Mitigated, reason.Started, lengthRequest())
+		if m := w.mitigation(1); m.Canary != (record.Canary{Router: "edge-1", For: time.Minute, Until: w.now.Add(2 * time.Minute)}) || w.s.CanaryCount() != 1 {
 			t.Errorf("Canary = %+v, CanaryCount() = %d, want 1 trial at edge-1 for 1m with a deadline in 2m", m.Canary, w.s.CanaryCount())
 		}
 		w.asNode(func() {
 			if borne {
-				w.must(policy.Mitigated, reason.CanaryAccepted, &decide.CanaryRequest{ID: 1, Router: "edge-1", Accepted: true})
+				w.must(record.Mitigated, reason.CanaryAccepted, &decide.CanaryRequest{ID: 1, Router: "edge-1", Accepted: true})
 			} else {
-				d := w.must(policy.Ended, reason.CanaryFailed, &decide.CanaryRequest{ID: 1, Router: "edge-1", Said: "the connection broke"})
+				d := w.must(record.Ended, reason.CanaryFailed, &decide.CanaryRequest{ID: 1, Router: "edge-1", Said: "the connection broke"})
 				expectText(t, d.Verdict.Reason, "edge-1", "the connection broke")
 			}
-			w.must(policy.Observed, reason.NothingToDo, &decide.CanaryRequest{ID: 1, Router: "edge-1"})
+			w.must(record.Observed, reason.NothingToDo, &decide.CanaryRequest{ID: 1, Router: "edge-1"})
 		})
 		m := w.mitigation(1)
 		if got := held(w); len(got) > 0 || m.Announced() != borne || w.s.CanaryCount() != 0 {
@@ -100,7 +101,7 @@ func TestUnusualManualRuleGoesToCanaryFirst(t *testing.T) {
 		if !borne && !strings.Contains(m.EndNote, "the connection broke") {
 			t.Errorf("EndNote = %q, want substring \"the connection broke\"", m.EndNote)
 		}
-		if borne && (len(m.Notes) > 0 && strings.Contains(strings.Join(m.Notes, " "), "first at ") || m.History[len(m.History)-1].What != policy.EventAccepted) {
+		if borne && (len(m.Notes) > 0 && strings.Contains(strings.Join(m.Notes, " "), "first at ") || m.History[len(m.History)-1].What != record.EventAccepted) {
 			t.Errorf("after acceptance: notes = %q, history = %+v, want no canary note and EventAccepted last", m.Notes, m.History)
 		}
 	}
@@ -112,7 +113,7 @@ func TestNoteWarnsIfLifetimeEndsBeforeCanaryTrial(t *testing.T) {
 	// By default a trial lasts one minute, and its result is due after 90 seconds.
 	for life, short := range map[time.Duration]bool{time.Minute: true, 2 * time.Minute: false} {
 		w := finalizedWorld(t)
-		w.must(policy.Mitigated, reason.Started, lengthRequest(func(r *decide.StartRequest) { r.Lifetime = life }))
+		w.must(record.Mitigated, reason.Started, lengthRequest(func(r *decide.StartRequest) { r.Lifetime = life }))
 		if notes := strings.Join(w.mitigation(1).Notes, "\n"); strings.Contains(notes, "unless it is extended it ends before that, at 2026-05-04T12:01:00Z") != short {
 			t.Errorf("lifetime %s: notes = %q, want warning = %t", life, notes, short)
 		}
@@ -123,9 +124,9 @@ func TestNoteWarnsIfLifetimeEndsBeforeCanaryTrial(t *testing.T) {
 // answered the rule with a NOTIFICATION, the mitigation ends and no rule is quarantined.
 func TestRuleQuarantineAtCanaryEndsMitigation(t *testing.T) {
 	w := finalizedWorld(t)
-	w.must(policy.Mitigated, reason.Started, lengthRequest())
+	w.must(record.Mitigated, reason.Started, lengthRequest())
 	w.asNode(func() {
-		d := w.must(policy.Ended, reason.CanaryFailed, &decide.QuarantineRuleRequest{Router: "edge-1", Key: w.keyOf(1), Said: "code 3(update message error)"})
+		d := w.must(record.Ended, reason.CanaryFailed, &decide.QuarantineRuleRequest{Router: "edge-1", Key: w.keyOf(1), Said: "code 3(update message error)"})
 		expectText(t, d.Verdict.Reason, "edge-1", "code 3(update message error)")
 	})
 	if m := w.mitigation(1); m.Announced() || w.s.CanaryCount()+w.s.QuarantinedRuleCount() != 0 {
@@ -151,7 +152,7 @@ func TestCanaryWithoutResultMovesToNextRouter(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := finalizedWorld(t, row.docs...)
-			w.must(policy.Mitigated, reason.Started, lengthRequest())
+			w.must(record.Mitigated, reason.Started, lengthRequest())
 			if row.after != nil {
 				row.after(w)
 			}
@@ -167,17 +168,17 @@ func TestCanaryWithoutResultMovesToNextRouter(t *testing.T) {
 				}
 				w.now = due
 				w.asNode(func() {
-					d := w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
+					d := w.must(record.Ended, reason.Expired, &decide.ExpireRequest{})
 					expectText(t, d.Verdict.Reason, "1 canary trial gave no result")
 					// The result arrives after the trial has moved on.
-					w.must(policy.Observed, reason.NothingToDo, &decide.CanaryRequest{ID: 1, Router: name, Accepted: true})
+					w.must(record.Observed, reason.NothingToDo, &decide.CanaryRequest{ID: 1, Router: name, Accepted: true})
 				})
 			}
 			m := w.mitigation(1)
 			if m.Announced() || !strings.Contains(m.EndNote, "transit-1") || !strings.Contains(m.EndNote, "--at-once") {
 				t.Errorf("phase = %s, EndNote = %q, want M1 ended with a note that names transit-1 and --at-once", phaseName(m.Phase), m.EndNote)
 			}
-			w.expectHistory(1, policy.EventNextTries, policy.EventNextTries)
+			w.expectHistory(1, record.EventNextTries, record.EventNextTries)
 		})
 	}
 }
@@ -186,9 +187,9 @@ func TestCanaryWithoutResultMovesToNextRouter(t *testing.T) {
 // not from the request. By default it is 90 seconds.
 func TestCanaryTrialStartsAtApproval(t *testing.T) {
 	w := finalizedWorld(t, docsWithSafeguards(func(d *inventory.Safeguards) { d.ApprovalAddresses = 1 })...)
-	w.must(policy.AwaitsApproval, reason.AwaitsApproval, lengthRequest(func(r *decide.StartRequest) { r.Targets = pfxs("192.0.2.0/28") }))
+	w.must(record.AwaitsApproval, reason.AwaitsApproval, lengthRequest(func(r *decide.StartRequest) { r.Targets = pfxs("192.0.2.0/28") }))
 	w.now = w.now.Add(5 * time.Minute)
-	w.as("operator/bob").must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 1})
+	w.as("operator/bob").must(record.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 1})
 	if m := w.mitigation(1); !m.Canary.Until.Equal(w.now.Add(90*time.Second)) || strings.Count(strings.Join(m.Notes, "\n"), "first at ") != 1 {
 		t.Errorf("Canary = %+v, notes = %q, want a deadline 90s after the approval and one canary note", m.Canary, m.Notes)
 	}
@@ -198,11 +199,11 @@ func TestCanaryTrialStartsAtApproval(t *testing.T) {
 // starts with a canary trial even if its first match is a usual one.
 func TestApprovalKeepsCanaryTrialOfLaterMatch(t *testing.T) {
 	w := finalizedWorld(t, docsWithSafeguards(func(d *inventory.Safeguards) { d.ApprovalAddresses = 1 })...)
-	w.must(policy.AwaitsApproval, reason.AwaitsApproval, lengthRequest(func(r *decide.StartRequest) {
+	w.must(record.AwaitsApproval, reason.AwaitsApproval, lengthRequest(func(r *decide.StartRequest) {
 		r.Targets = pfxs("192.0.2.0/28")
 		r.Others = []flowspec.Match{{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Proto(attack.ProtoTCP)}}}
 	}))
-	w.as("operator/bob").must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 1})
+	w.as("operator/bob").must(record.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 1})
 	if m := w.mitigation(1); m.Canary.Router == "" {
 		t.Errorf("the matches %v went to all routers at once, want a canary trial", m.Variants)
 	}
@@ -213,8 +214,8 @@ func TestApprovalKeepsCanaryTrialOfLaterMatch(t *testing.T) {
 func TestReplacedMitigationUsesQuotaDuringTrial(t *testing.T) {
 	long := func(s *attack.Signal) { s.PacketLengths = []flowspec.Range{{Lo: 468, Hi: 468}} }
 	weaker := func(w *world) { // fills solo-c's quota of two
-		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUDPFlood, pfxs("192.0.2.3/32"), long))
-		w.must(policy.Mitigated, reason.Started, discard("192.0.2.99/32"))
+		w.must(record.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUDPFlood, pfxs("192.0.2.3/32"), long))
+		w.must(record.Mitigated, reason.Started, discard("192.0.2.99/32"))
 	}
 	floods := &inventory.Policy{Name: "floods", Vectors: []attack.Vector{attack.VectorUDPFlood}, Action: rateOf(1e6)}
 	order := func(atOnce string) *decide.StartRequest {
@@ -224,16 +225,16 @@ func TestReplacedMitigationUsesQuotaDuringTrial(t *testing.T) {
 	// without one it takes the place of M1 at once.
 	w := finalizedWorld(t, baseDocsWithout([]string{"floods"}, floods)...)
 	weaker(w)
-	expectText(t, w.must(policy.Refused, reason.CustomerQuota, order("")).Verdict.Reason, "solo-c", "replaces M1 only when the canary edge-1 has accepted it", "--at-once")
-	expectText(t, w.must(policy.Mitigated, reason.Started, order("ordered by operator/alice")).Verdict.Reason, "takes the place of M1")
+	expectText(t, w.must(record.Refused, reason.CustomerQuota, order("")).Verdict.Reason, "solo-c", "replaces M1 only when the canary edge-1 has accepted it", "--at-once")
+	expectText(t, w.must(record.Mitigated, reason.Started, order("ordered by operator/alice")).Verdict.Reason, "takes the place of M1")
 
 	// The discard awaits approval as M1, and the quota fills up meanwhile.
 	strict := inventory.DefaultSafeguards()
 	strict.ApprovalAddresses = 3 // a discard counts twice for each address
 	w = finalizedWorld(t, baseDocsWithout([]string{"floods"}, floods, strict)...)
-	w.must(policy.AwaitsApproval, reason.AwaitsApproval, order(""))
+	w.must(record.AwaitsApproval, reason.AwaitsApproval, order(""))
 	weaker(w)
-	w.as("operator/bob").must(policy.Refused, reason.CustomerQuota, &decide.ApproveRequest{Mitigation: 1})
+	w.as("operator/bob").must(record.Refused, reason.CustomerQuota, &decide.ApproveRequest{Mitigation: 1})
 }
 
 // TestSecondRequestForRuleDoesNotSkipCanary checks that when two mitigations share a rule, only
@@ -258,8 +259,8 @@ func TestSecondRequestForRuleDoesNotSkipCanary(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := finalizedWorld(t)
-			w.must(policy.Mitigated, reason.Started, lengthRequest())
-			w.must(policy.Mitigated, reason.Started, row.then)
+			w.must(record.Mitigated, reason.Started, lengthRequest())
+			w.must(record.Mitigated, reason.Started, row.then)
 			if w.keyOf(1) != w.keyOf(2) {
 				t.Fatal("M1 and M2 have different rule keys, want the same")
 			}
@@ -278,14 +279,14 @@ func TestSecondRequestForRuleDoesNotSkipCanary(t *testing.T) {
 // sends the existing mitigation to all routers, instead of starting a second one.
 func TestRepeatedRequestWithAtOnceFlagEndsCanaryTrial(t *testing.T) {
 	w := finalizedWorld(t)
-	w.must(policy.Mitigated, reason.Started, lengthRequest())
-	w.must(policy.Merged, reason.AlreadyActive, lengthRequest())
-	d := w.must(policy.Mitigated, reason.Started, lengthRequest(func(r *decide.StartRequest) { r.AtOnce = "ordered so by operator/alice" }))
+	w.must(record.Mitigated, reason.Started, lengthRequest())
+	w.must(record.Merged, reason.AlreadyActive, lengthRequest())
+	d := w.must(record.Mitigated, reason.Started, lengthRequest(func(r *decide.StartRequest) { r.AtOnce = "ordered so by operator/alice" }))
 	if kept := w.s.Wanted(policy.WantedInput{LeaseUntil: 1}).Set.Withheld; len(kept) > 0 || d.Verdict.Mitigation != 1 || w.s.ActiveCount() != 1 {
 		t.Errorf("verdict names M%d, %d mitigations are active, withheld = %+v, want M1, 1 and nothing withheld", d.Verdict.Mitigation, w.s.ActiveCount(), kept)
 	}
 	if notes := strings.Join(w.mitigation(1).Notes, "\n"); strings.Contains(notes, "first at ") || !strings.Contains(notes, "ordered so by operator/alice") {
 		t.Errorf("notes = %q, want the AtOnce reason and no canary note", notes)
 	}
-	w.must(policy.Merged, reason.AlreadyActive, lengthRequest(func(r *decide.StartRequest) { r.AtOnce = "ordered so by operator/alice" }))
+	w.must(record.Merged, reason.AlreadyActive, lengthRequest(func(r *decide.StartRequest) { r.AtOnce = "ordered so by operator/alice" }))
 }

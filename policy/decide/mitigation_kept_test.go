@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestUpstreamBlackholeKeepsLocalFlowSpecRules checks that the FlowSpec rules on our own routers
@@ -20,7 +21,7 @@ func TestUpstreamBlackholeKeepsLocalFlowSpecRules(t *testing.T) {
 	const edgeRule = "dst 198.51.100.4/30 proto udp => discard"
 	apply := func(w *world, c inventory.Customer) {
 		c.ID, c.Official = "uni-a", pfxs("198.51.100.0/24")
-		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&c}})
+		w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&c}})
 	}
 	// Each case starts with four upstream routes, one per address of the /30, and with edgeRule.
 	// The fields blackholes and want are the upstream routes and local rules expected afterwards.
@@ -45,9 +46,9 @@ func TestUpstreamBlackholeKeepsLocalFlowSpecRules(t *testing.T) {
 			p := upstreamLastPolicy()
 			p.Vectors = nil
 			w := worldAt(t, policy.LevelMax, append(append(oneRouterDocs(100), transitDocs()...), p)...)
-			w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUDPFlood, pfxs("198.51.100.4/30"), withConfidence(1)))
+			w.must(record.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUDPFlood, pfxs("198.51.100.4/30"), withConfidence(1)))
 			w.now = w.now.Add(time.Minute)
-			w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 5*gbps))
+			w.must(record.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 5*gbps))
 			expectEqual(t, "blackholes", 4, len(w.blackholedUpstream()))
 			w.expectTable(edgeRule)
 			row.then(w)
@@ -62,7 +63,7 @@ func TestUpstreamBlackholeKeepsLocalFlowSpecRules(t *testing.T) {
 func TestBlackholingStopsIfCircuitStaysFull(t *testing.T) {
 	w := transitWorld(t, upstreamLastPolicy())
 	for host := range 3 {
-		w.must(policy.Mitigated, reason.Mitigated, signal(fmt.Sprint(host), 1, dns, pfxs(fmt.Sprintf("198.51.100.%d/32", 20+host)), withConfidence(0.9)))
+		w.must(record.Mitigated, reason.Mitigated, signal(fmt.Sprint(host), 1, dns, pfxs(fmt.Sprintf("198.51.100.%d/32", 20+host)), withConfidence(0.9)))
 	}
 	// The function look lets a minute pass and reports a full circuit, with attack rates that fall
 	// from M1 to M4. The argument is the last time at which the circuit was not full.
@@ -75,9 +76,9 @@ func TestBlackholingStopsIfCircuitStaysFull(t *testing.T) {
 	for range 4 {
 		look(noon())
 	}
-	expectEqual(t, "mitigations blackholed upstream while the circuit stays full", []policy.MitigationID{1, 2}, w.blackholedUpstream())
+	expectEqual(t, "mitigations blackholed upstream while the circuit stays full", []record.MitigationID{1, 2}, w.blackholedUpstream())
 	expectEqual(t, "Blocked.Code of M3", reason.NoRelief, w.mitigation(3).Blocked.Code)
 	expectText(t, w.mitigation(3).Blocked, "M1, M2", "transit-a", "call")
 	look(w.now)
-	expectEqual(t, "mitigations blackholed upstream after the circuit had free capacity", []policy.MitigationID{1, 2, 3}, w.blackholedUpstream())
+	expectEqual(t, "mitigations blackholed upstream after the circuit had free capacity", []record.MitigationID{1, 2, 3}, w.blackholedUpstream())
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // ladderPolicy returns a policy for DNS amplification that first rate-limits, discards after two
@@ -38,7 +39,7 @@ func ladderWorld(t testing.TB, docs ...inventory.Document) *world {
 	t.Helper()
 	docs = append(docs, ladderPolicy(), rtbhRouter("bh-1", "127.0.0.14", 100, flowspec.IPv4))
 	w := newWorld(t, append(baseDocs(), docs...)...)
-	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
+	w.must(record.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
 	return w
 }
 
@@ -49,7 +50,7 @@ func withConfidence(c float64) func(*attack.Signal) {
 // escalateM1 returns the leader's escalation request for M1, whose attack was last reported at the
 // given age and confidence.
 func (w *world) escalateM1(ago time.Duration, confidence float64) *decide.EscalateRequest {
-	return &decide.EscalateRequest{Reports: []policy.AttackReport{{ID: 1, At: w.now.Add(-ago), Confidence: confidence}}}
+	return &decide.EscalateRequest{Reports: []record.AttackReport{{ID: 1, At: w.now.Add(-ago), Confidence: confidence}}}
 }
 
 // TestEscalationStepsChangeAnnouncedRoutes checks that each escalation step happens exactly when it
@@ -92,7 +93,7 @@ func TestEscalationStepsChangeAnnouncedRoutes(t *testing.T) {
 	step(5*time.Minute, reason.Escalated, 2, "rtbh dst 198.51.100.7/32; "+second)
 	step(25*time.Minute, reason.NothingToDo, 2, "rtbh dst 198.51.100.7/32; "+second)
 	m := w.mitigation(1)
-	if len(m.History) != 2 || m.History[0].What != policy.EventEscalated || m.History[0].Index == 0 || !strings.Contains(m.History[0].Text, "discard instead of rate 8Mbps") {
+	if len(m.History) != 2 || m.History[0].What != record.EventEscalated || m.History[0].Index == 0 || !strings.Contains(m.History[0].Text, "discard instead of rate 8Mbps") {
 		t.Errorf("history = %+v, want 2 events, the first an indexed escalation with \"discard instead of rate 8Mbps\"", m.History)
 	}
 	if !m.Created.Equal(noon()) || !m.Expires.Equal(noon().Add(30*time.Minute)) {
@@ -113,7 +114,7 @@ func TestEscalationWaitsUntilPreconditionsAreMet(t *testing.T) {
 		code       reason.Code // expected Blocked.Code; empty if nothing is recorded
 		text       string
 	}{
-		{name: "not reported lately", ago: policy.EscalationFreshness + 1, confidence: 1},
+		{name: "not reported lately", ago: record.EscalationFreshness + 1, confidence: 1},
 		{name: "confidence too low", ago: time.Second, confidence: 0.4, code: reason.LowConfidence, text: "step 2 (discard) requires a confidence of 0.5, but the last signal states 0.4"},
 		{name: "confidence not stated", ago: time.Second, code: reason.LowConfidence, text: "states none"},
 		{
@@ -128,13 +129,13 @@ func TestEscalationWaitsUntilPreconditionsAreMet(t *testing.T) {
 						cp.Groups = nil
 						w.decide(&decide.ApplyRequest{Documents: []inventory.Document{&cp}})
 					}
-					w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{r}})
+					w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{r}})
 				}
 			},
 		},
 		{
 			name: "mitigation has ended", ago: time.Second, confidence: 1,
-			before: func(w *world) { w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1}) },
+			before: func(w *world) { w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1}) },
 		},
 	}
 	for _, row := range rows {
@@ -166,21 +167,21 @@ func TestEscalationNeedsSecondReport(t *testing.T) {
 	w := ladderWorld(t, quick)
 	w.now = noon().Add(time.Minute)
 	// The first request cites the report from noon, and the second one from a nanosecond later.
-	w.must(policy.Observed, reason.NothingToDo, w.escalateM1(time.Minute, 1))
-	w.must(policy.Mitigated, reason.Escalated, w.escalateM1(time.Minute-1, 1))
+	w.must(record.Observed, reason.NothingToDo, w.escalateM1(time.Minute, 1))
+	w.must(record.Mitigated, reason.Escalated, w.escalateM1(time.Minute-1, 1))
 }
 
 // TestManualMitigationDoesNotEscalate checks that an operator's mitigation never escalates, even if
 // its record has escalation steps.
 func TestManualMitigationDoesNotEscalate(t *testing.T) {
 	w := ladderWorld(t)
-	w.must(policy.Mitigated, reason.Started, limit(1e6, "198.51.100.9/32"))
+	w.must(record.Mitigated, reason.Started, limit(1e6, "198.51.100.9/32"))
 	order := *w.mitigation(2)
 	order.Ladder = ladderPolicy().Ladder // Decide never produces such a record
 	w.index++
 	w.s, _ = w.s.Apply(policy.Entry{Index: w.index, At: w.now}, []policy.Change{&policy.PutMitigation{Mitigation: &order}})
 	w.now = noon().Add(10 * time.Minute)
-	d := w.decide(&decide.EscalateRequest{Reports: []policy.AttackReport{{ID: 2, At: w.now, Confidence: 1}}})
+	d := w.decide(&decide.EscalateRequest{Reports: []record.AttackReport{{ID: 2, At: w.now, Confidence: 1}}})
 	if len(d.Changes) > 0 || w.mitigation(2).Step != 0 {
 		t.Errorf("escalating the manual mitigation M2: %d changes and step %d (%s), want 0 and 0", len(d.Changes), w.mitigation(2).Step, d.Verdict.Reason.Text)
 	}
@@ -194,9 +195,9 @@ func TestNewAttackMergesIntoEscalatedMitigation(t *testing.T) {
 	// it each time.
 	for i, at := range []time.Duration{2 * time.Minute, 5 * time.Minute} {
 		w.now = noon().Add(at)
-		w.must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 1))
-		w.must(policy.Merged, reason.Merged, signal(fmt.Sprint("b", i), 1, dns, pfxs("198.51.100.7/32")))
-		w.must(policy.Merged, reason.Repetition, signal("a", uint64(2+i), dns, pfxs("198.51.100.7/32")))
+		w.must(record.Mitigated, reason.Escalated, w.escalateM1(0, 1))
+		w.must(record.Merged, reason.Merged, signal(fmt.Sprint("b", i), 1, dns, pfxs("198.51.100.7/32")))
+		w.must(record.Merged, reason.Repetition, signal("a", uint64(2+i), dns, pfxs("198.51.100.7/32")))
 	}
 	if m := w.mitigation(1); m.Step != 2 || len(m.Causes) != 3 {
 		t.Errorf("M1 is at step %d with %d causes, want step 2 with 3", m.Step, len(m.Causes))
@@ -211,12 +212,12 @@ func TestPolicyChangeKeepsStepsOfActiveMitigation(t *testing.T) {
 	changed := ladderPolicy()
 	changed.Ladder = changed.Ladder[:1:1]
 	changed.Ladder = append(changed.Ladder, inventory.Step{Action: attack.Action{Kind: attack.RTBH}, After: time.Second})
-	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{changed}})
-	w.must(policy.Merged, reason.Repetition, signal("a", 2, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
+	w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{changed}})
+	w.must(record.Merged, reason.Repetition, signal("a", 2, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
 	w.now = noon().Add(time.Minute)
-	w.must(policy.Observed, reason.NothingToDo, w.escalateM1(0, 1))
+	w.must(record.Observed, reason.NothingToDo, w.escalateM1(0, 1))
 	w.now = noon().Add(2 * time.Minute)
-	w.must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 1))
+	w.must(record.Mitigated, reason.Escalated, w.escalateM1(0, 1))
 	if m := w.mitigation(1); m.Action.Kind != attack.Discard {
 		t.Errorf("action after escalating = %s, want discard", m.Action)
 	}
@@ -281,12 +282,12 @@ func TestPropertyEscalationNeverWidensMitigations(t *testing.T) {
 		w := &world{t: t, s: stateWithSafeguards(t, now, wideRTBHSafeguards(8+r.IntN(40))), index: 1, now: noon()}
 		pol := ladderPolicy()
 		pol.Groups, pol.Lifetime = nil, 10*time.Hour
-		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{pol}})
+		w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{pol}})
 		for i := range 6 {
 			w.decide(signal(fmt.Sprint(i), 1, dns, randomTargets(r, now, f), withConfidence(1)))
 		}
 		for range 8 {
-			before := map[policy.MitigationID]*policy.Mitigation{}
+			before := map[record.MitigationID]*record.Mitigation{}
 			for m := range w.s.Active() {
 				before[m.ID] = m
 			}
@@ -297,14 +298,14 @@ func TestPropertyEscalationNeverWidensMitigations(t *testing.T) {
 					req.AllowRemovals = d.Plan.RemovalsToAllow
 					d = w.decide(req)
 				}
-				if d.Verdict.Kind != policy.Refused {
+				if d.Verdict.Kind != record.Refused {
 					now = next
 				}
 			}
 			w.now = w.now.Add(time.Duration(1+r.IntN(4)) * time.Minute)
 			var req decide.EscalateRequest
 			for m := range w.s.Active() {
-				req.Reports = append(req.Reports, policy.AttackReport{ID: m.ID, At: w.now, Confidence: 1})
+				req.Reports = append(req.Reports, record.AttackReport{ID: m.ID, At: w.now, Confidence: 1})
 			}
 			w.decide(&req)
 			for id, old := range before {
@@ -316,7 +317,7 @@ func TestPropertyEscalationNeverWidensMitigations(t *testing.T) {
 				if m.Blocked.Code != "" {
 					refused++
 				}
-				if m.Phase == policy.Active && m.Action.Kind == attack.RTBH {
+				if m.Phase == record.Active && m.Action.Kind == attack.RTBH {
 					blackholed++
 				}
 			}
@@ -348,20 +349,20 @@ func checkRoutes(t *testing.T, w *inventoryModel, s *policy.State) {
 func TestHistoryIsBounded(t *testing.T) {
 	w := ladderWorld(t)
 	w.now = noon().Add(2 * time.Minute)
-	w.must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 1))
+	w.must(record.Mitigated, reason.Escalated, w.escalateM1(0, 1))
 	// MaxEvents is 32, so the attacks b0 to b63 merge into M1.
-	for i := range 2 * policy.MaxEvents {
-		w.must(policy.Merged, reason.Merged, signal(fmt.Sprint("b", i), 1, dns, pfxs("198.51.100.7/32")))
+	for i := range 2 * record.MaxEvents {
+		w.must(record.Merged, reason.Merged, signal(fmt.Sprint("b", i), 1, dns, pfxs("198.51.100.7/32")))
 	}
 	m := w.mitigation(1)
-	var kinds []policy.EventKind
+	var kinds []record.EventKind
 	for _, ev := range m.History {
 		kinds = append(kinds, ev.What)
 		if ev.Index == 0 {
 			t.Errorf("event = %+v, want a non-zero Index", ev)
 		}
 	}
-	want := append([]policy.EventKind{policy.EventEscalated}, slices.Repeat([]policy.EventKind{policy.EventMerged}, policy.MaxEvents-1)...)
+	want := append([]record.EventKind{record.EventEscalated}, slices.Repeat([]record.EventKind{record.EventMerged}, record.MaxEvents-1)...)
 	if diff := cmp.Diff(want, kinds); diff != "" {
 		t.Errorf("event kinds (-want +got):\n%s", diff)
 	}
@@ -378,17 +379,17 @@ func TestHistoryRecordsCausesAndEscalation(t *testing.T) {
 	stated := func(bps, pps, confidence float64) func(*attack.Signal) {
 		return func(s *attack.Signal) { s.BitsPerSecond, s.PacketsPerSecond, s.Confidence = bps, pps, confidence }
 	}
-	m := w.must(policy.Mitigated, reason.Mitigated, signal("x", 1, dns, host, stated(4e9, 400e3, 0.7))).Mitigations[0]
+	m := w.must(record.Mitigated, reason.Mitigated, signal("x", 1, dns, host, stated(4e9, 400e3, 0.7))).Mitigations[0]
 	if want := "reports dns_amplification on 198.51.100.8 of customer uni-a (4Gbps, 400kpps, confidence 0.7)"; !strings.Contains(m.Reason.Text, want) {
 		t.Errorf("reason %q, want %q in it", m.Reason.Text, want)
 	}
-	w.must(policy.Merged, reason.Merged, signal("y", 1, dns, host, stated(2.5e9, 0, 0)))
+	w.must(record.Merged, reason.Merged, signal("y", 1, dns, host, stated(2.5e9, 0, 0)))
 	end := signal("x", 2, dns, nil)
 	end.Signal.Kind = attack.SignalEnd
-	w.must(policy.Ended, reason.AttackOver, end)
+	w.must(record.Ended, reason.AttackOver, end)
 	w.now = noon().Add(2 * time.Minute)
-	report := policy.AttackReport{ID: m.ID, At: w.now.Add(-time.Second), Confidence: 0.9}
-	w.must(policy.Mitigated, reason.Escalated, &decide.EscalateRequest{Reports: []policy.AttackReport{report}})
+	report := record.AttackReport{ID: m.ID, At: w.now.Add(-time.Second), Confidence: 0.9}
+	w.must(record.Mitigated, reason.Escalated, &decide.EscalateRequest{Reports: []record.AttackReport{report}})
 	var got []string
 	for _, ev := range w.mitigation(m.ID).History {
 		got = append(got, fmt.Sprintf("%s: %s", ev.What, ev.Text))
@@ -411,11 +412,11 @@ func stepCases() []reasonCase {
 	hesitant.Ladder[0].MinConfidence = 0.75
 	return []reasonCase{
 		{
-			name: "confidence too low for the first step", docs: baseDocsWithout(nil, hesitant), req: signal("a", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.5)), kind: policy.Observed,
+			name: "confidence too low for the first step", docs: baseDocsWithout(nil, hesitant), req: signal("a", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.5)), kind: record.Observed,
 			code: reason.LowConfidence, text: []string{"policy steps", "0.75", "0.5"},
 		},
-		{name: "no such mitigation to approve", req: &decide.ApproveRequest{Mitigation: 9}, kind: policy.Refused, code: reason.UnknownApproval, text: []string{"M9"}},
-		{name: "no such pending request", req: &decide.RejectRequest{Order: 9}, kind: policy.Refused, code: reason.UnknownApproval, text: []string{"A9"}},
-		{name: "no step is due", req: &decide.EscalateRequest{Reports: []policy.AttackReport{{ID: 1}}}, kind: policy.Observed, code: reason.NothingToDo},
+		{name: "no such mitigation to approve", req: &decide.ApproveRequest{Mitigation: 9}, kind: record.Refused, code: reason.UnknownApproval, text: []string{"M9"}},
+		{name: "no such pending request", req: &decide.RejectRequest{Order: 9}, kind: record.Refused, code: reason.UnknownApproval, text: []string{"A9"}},
+		{name: "no step is due", req: &decide.EscalateRequest{Reports: []record.AttackReport{{ID: 1}}}, kind: record.Observed, code: reason.NothingToDo},
 	}
 }

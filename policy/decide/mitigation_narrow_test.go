@@ -9,6 +9,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestNarrowingIsAllowedAboveLimits checks that a mitigation narrows even while a router, customer
@@ -49,10 +50,10 @@ func TestNarrowingIsAllowedAboveLimits(t *testing.T) {
 			bomb := func(id string, seq uint64, target string) *decide.SignalRequest {
 				return signal(id, seq, attack.VectorCarpetBombing, pfxs(target))
 			}
-			w.must(policy.Mitigated, reason.Mitigated, signal("other", 1, attack.VectorCarpetBombing, pfxs("100.64.2.0/32")))
-			w.must(policy.Mitigated, reason.Mitigated, bomb("a", 1, "100.64.0.0/24"))
-			w.must(policy.Merged, reason.Merged, bomb("b", 1, row.left[0]))
-			w.must(policy.Merged, reason.Merged, bomb("c", 1, row.left[1]))
+			w.must(record.Mitigated, reason.Mitigated, signal("other", 1, attack.VectorCarpetBombing, pfxs("100.64.2.0/32")))
+			w.must(record.Mitigated, reason.Mitigated, bomb("a", 1, "100.64.0.0/24"))
+			w.must(record.Merged, reason.Merged, bomb("b", 1, row.left[0]))
+			w.must(record.Merged, reason.Merged, bomb("c", 1, row.left[1]))
 			// The lower limit is stored directly, without the validation of an apply.
 			var changes []policy.Change
 			for _, d := range carpetDocs() {
@@ -65,8 +66,8 @@ func TestNarrowingIsAllowedAboveLimits(t *testing.T) {
 				t.Fatal(err)
 			}
 			w.s, w.now = lower, w.now.Add(time.Minute)
-			w.must(policy.Ended, reason.AttackOver, end("a", 2))
-			w.must(policy.Merged, row.code, bomb("b", 2, row.left[0]))
+			w.must(record.Ended, reason.AttackOver, end("a", 2))
+			w.must(record.Merged, row.code, bomb("b", 2, row.left[0]))
 		})
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // holdDownPolicy returns ladderPolicy with a hold-down time (Quiet) of four minutes and a lifetime
@@ -31,12 +32,12 @@ func holdDownPolicy(relax inventory.Relax) *inventory.Policy {
 func holdDownWorld(t testing.TB, p *inventory.Policy) *world {
 	t.Helper()
 	w := newWorld(t, append(baseDocs(), p, rtbhRouter("bh-1", "127.0.0.14", 100, flowspec.IPv4))...)
-	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
+	w.must(record.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
 	return w
 }
 
 // expectPhase checks the phase of M1 and the total number of announced routes, and returns M1.
-func (w *world) expectPhase(want policy.Phase, routes int) *policy.Mitigation {
+func (w *world) expectPhase(want record.Phase, routes int) *record.Mitigation {
 	w.t.Helper()
 	m := w.mitigation(1)
 	n := 0
@@ -54,21 +55,21 @@ func (w *world) expectPhase(want policy.Phase, routes int) *policy.Mitigation {
 func TestMitigationStaysAnnouncedDuringHoldDown(t *testing.T) {
 	w := holdDownWorld(t, holdDownPolicy(inventory.RelaxNever))
 	rules := len(w.mitigation(1).Rules)
-	w.must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.7/32")))
-	w.must(policy.Ended, reason.AttackOver, end("a", 2))
-	w.expectPhase(policy.Active, rules) // attack b continues
+	w.must(record.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.7/32")))
+	w.must(record.Ended, reason.AttackOver, end("a", 2))
+	w.expectPhase(record.Active, rules) // attack b continues
 	w.now = noon().Add(time.Minute)
-	d := w.must(policy.Ended, reason.AttackOver, end("b", 2))
+	d := w.must(record.Ended, reason.AttackOver, end("b", 2))
 	expectText(t, d.Verdict.Reason, "M1 stays announced for a hold-down time of 4m")
-	m := w.expectPhase(policy.Ending, rules)
+	m := w.expectPhase(record.Ending, rules)
 	if due, ok := w.s.NextDue(); !ok || !due.Equal(noon().Add(5*time.Minute)) || !m.EndsAt.Equal(due) {
 		t.Fatalf("NextDue() = %s, EndsAt = %s, want 12:05 for both", due, m.EndsAt)
 	}
 	w.now = noon().Add(5*time.Minute - 1)
-	w.must(policy.Observed, reason.NothingToDo, &decide.ExpireRequest{})
+	w.must(record.Observed, reason.NothingToDo, &decide.ExpireRequest{})
 	w.now = noon().Add(5 * time.Minute)
-	w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
-	if m := w.expectPhase(policy.Over, 0); m.End != policy.EndAttackOver || m.EndNote != "quiet for 4m after the attack" {
+	w.must(record.Ended, reason.Expired, &decide.ExpireRequest{})
+	if m := w.expectPhase(record.Over, 0); m.End != record.EndAttackOver || m.EndNote != "quiet for 4m after the attack" {
 		t.Errorf("End = %q with note %q, want EndAttackOver with \"quiet for 4m after the attack\"", m.End, m.EndNote)
 	}
 }
@@ -80,13 +81,13 @@ func TestPulsingAttackDoublesHoldDown(t *testing.T) {
 	w := holdDownWorld(t, holdDownPolicy(inventory.RelaxNever))
 	var got []time.Duration
 	for i := range 6 {
-		w.must(policy.Ended, reason.AttackOver, end("a", uint64(2*i+2)))
-		m := w.expectPhase(policy.Ending, 2)
+		w.must(record.Ended, reason.AttackOver, end("a", uint64(2*i+2)))
+		m := w.expectPhase(record.Ending, 2)
 		got = append(got, m.EndsAt.Sub(w.now))
 		w.now = w.now.Add(time.Minute)
-		d := w.must(policy.Merged, reason.Revived, signal("a", uint64(2*i+3), dns, pfxs("198.51.100.7/32")))
+		d := w.must(record.Merged, reason.Revived, signal("a", uint64(2*i+3), dns, pfxs("198.51.100.7/32")))
 		expectText(t, d.Verdict.Reason, "M1", fmt.Sprint("pulse ", i+1))
-		if m = w.expectPhase(policy.Active, 2); m.Pulses != i+1 || len(m.Causes) != 1 || !m.StepSince.Equal(w.now) || !m.EndsAt.IsZero() {
+		if m = w.expectPhase(record.Active, 2); m.Pulses != i+1 || len(m.Causes) != 1 || !m.StepSince.Equal(w.now) || !m.EndsAt.IsZero() {
 			t.Fatalf("pulse %d: Pulses = %d, %d causes, StepSince = %s, want %d, 1, %s and no EndsAt", i, m.Pulses, len(m.Causes), m.StepSince, i+1, w.now)
 		}
 	}
@@ -106,7 +107,7 @@ func TestReactivationNeedsSameTargetAndVector(t *testing.T) {
 		name string
 		sig  *decide.SignalRequest
 		code reason.Code
-		id   policy.MitigationID
+		id   record.MitigationID
 	}{
 		{"same", signal("b", 1, dns, pfxs("198.51.100.7/32")), reason.Revived, 1},
 		{"elsewhere", signal("b", 1, dns, pfxs("198.51.100.8/32")), reason.Mitigated, 2},
@@ -114,7 +115,7 @@ func TestReactivationNeedsSameTargetAndVector(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := holdDownWorld(t, holdDownPolicy(inventory.RelaxNever))
-			w.must(policy.Ended, reason.AttackOver, end("a", 2))
+			w.must(record.Ended, reason.AttackOver, end("a", 2))
 			if d := w.decide(row.sig); d.Verdict.Reason.Code != row.code || d.Verdict.Mitigation != row.id {
 				t.Errorf("verdict = %+v, want %s for M%d", d.Verdict, row.code, row.id)
 			}
@@ -130,18 +131,18 @@ func TestLifetimeCapsHoldDown(t *testing.T) {
 	p.Lifetime = 5 * time.Minute
 	w := holdDownWorld(t, p)
 	w.now = noon().Add(3 * time.Minute)
-	w.must(policy.Ended, reason.AttackOver, end("a", 2))
-	if m := w.expectPhase(policy.Ending, 2); !m.EndsAt.Equal(m.Expires) || !m.Expires.Equal(noon().Add(5*time.Minute)) {
+	w.must(record.Ended, reason.AttackOver, end("a", 2))
+	if m := w.expectPhase(record.Ending, 2); !m.EndsAt.Equal(m.Expires) || !m.Expires.Equal(noon().Add(5*time.Minute)) {
 		t.Errorf("EndsAt = %s, Expires = %s, want 12:05 for both", m.EndsAt, m.Expires)
 	}
-	w.must(policy.Observed, reason.NothingToDo, &decide.RenewRequest{IDs: []policy.MitigationID{1}})
+	w.must(record.Observed, reason.NothingToDo, &decide.RenewRequest{IDs: []record.MitigationID{1}})
 	before := w.s
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
-	w.expectPhase(policy.Over, 0)
+	w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+	w.expectPhase(record.Over, 0)
 	// Without the withdrawal, M1 expires at 12:05.
 	w.s, w.now = before, noon().Add(5*time.Minute)
-	w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
-	if m := w.expectPhase(policy.Over, 0); m.End != policy.EndExpired {
+	w.must(record.Ended, reason.Expired, &decide.ExpireRequest{})
+	if m := w.expectPhase(record.Over, 0); m.End != record.EndExpired {
 		t.Errorf("End = %q, want EndExpired", m.End)
 	}
 }
@@ -153,41 +154,41 @@ func TestMitigationDeescalatesOneStepPerHoldDown(t *testing.T) {
 	pass := func(d time.Duration) { w.now = w.now.Add(d) }
 	// M1 escalates from a rate limit (step 0) through a discard to a blackhole (step 2).
 	pass(2 * time.Minute)
-	w.must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 1))
+	w.must(record.Mitigated, reason.Escalated, w.escalateM1(0, 1))
 	pass(3 * time.Minute)
-	w.must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 1))
-	w.must(policy.Ended, reason.AttackOver, end("a", 2))
-	w.expectPhase(policy.Ending, 3) // The two discard rules stay beside the blackhole.
+	w.must(record.Mitigated, reason.Escalated, w.escalateM1(0, 1))
+	w.must(record.Ended, reason.AttackOver, end("a", 2))
+	w.expectPhase(record.Ending, 3) // The two discard rules stay beside the blackhole.
 	// The function down lets the given hold-down time pass, and checks that M1 has gone back to the
 	// given step and action.
 	down := func(quiet time.Duration, step int, a attack.ActionKind) {
 		t.Helper()
 		pass(quiet)
-		w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
-		if m := w.expectPhase(policy.Ending, 2); m.Step != step || m.Action.Kind != a || !m.EndsAt.Equal(w.now.Add(m.QuietTime())) {
+		w.must(record.Ended, reason.Expired, &decide.ExpireRequest{})
+		if m := w.expectPhase(record.Ending, 2); m.Step != step || m.Action.Kind != a || !m.EndsAt.Equal(w.now.Add(m.QuietTime())) {
 			t.Fatalf("step %d with %s until %s, want step %d with action kind %v until %s", m.Step, m.Action, m.EndsAt, step, a, w.now.Add(m.QuietTime()))
 		}
 	}
 	down(4*time.Minute, 1, attack.Discard)
-	w.must(policy.Merged, reason.Revived, signal("a", 3, dns, pfxs("198.51.100.7/32"), withConfidence(1)))
-	if m := w.expectPhase(policy.Active, 2); m.Step != 1 || m.Rules[0].Actions[0] != flowspec.Discard() {
+	w.must(record.Merged, reason.Revived, signal("a", 3, dns, pfxs("198.51.100.7/32"), withConfidence(1)))
+	if m := w.expectPhase(record.Active, 2); m.Step != 1 || m.Rules[0].Actions[0] != flowspec.Discard() {
 		t.Fatalf("revived at step %d with %s, want step 1 with a discard", m.Step, m.Rules[0])
 	}
 	pass(3 * time.Minute) // the blackhole step is due again
-	w.must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 1))
-	w.must(policy.Ended, reason.AttackOver, end("a", 4))
+	w.must(record.Mitigated, reason.Escalated, w.escalateM1(0, 1))
+	w.must(record.Ended, reason.AttackOver, end("a", 4))
 	// The return of the attack has doubled the hold-down time.
 	down(8*time.Minute, 1, attack.Discard)
 	down(8*time.Minute, 0, attack.RateLimit)
 	pass(8 * time.Minute)
-	w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
-	m := w.expectPhase(policy.Over, 0)
+	w.must(record.Ended, reason.Expired, &decide.ExpireRequest{})
+	m := w.expectPhase(record.Over, 0)
 	var told []string
 	for _, ev := range m.History {
 		told = append(told, string(ev.What))
 	}
 	want := "escalated escalated quiet relaxed revived escalated quiet relaxed relaxed"
-	if got := strings.Join(told, " "); got != want || m.End != policy.EndAttackOver {
+	if got := strings.Join(told, " "); got != want || m.End != record.EndAttackOver {
 		t.Errorf("End = %q, history = %q, want EndAttackOver and %q", m.End, got, want)
 	}
 }
@@ -201,11 +202,11 @@ func TestDeescalationDoesNotShadowDiscard(t *testing.T) {
 	// M1 escalates to a discard on 198.51.100.7. Its earlier rate limit would now match before the
 	// manual discard of the /28.
 	w.now = w.now.Add(2 * time.Minute)
-	w.must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 1))
-	w.must(policy.Mitigated, reason.Started, discard("198.51.100.0/28"))
-	w.must(policy.Ended, reason.AttackOver, end("a", 2))
+	w.must(record.Mitigated, reason.Escalated, w.escalateM1(0, 1))
+	w.must(record.Mitigated, reason.Started, discard("198.51.100.0/28"))
+	w.must(record.Ended, reason.AttackOver, end("a", 2))
 	w.now = w.now.Add(4 * time.Minute)
-	w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
+	w.must(record.Ended, reason.Expired, &decide.ExpireRequest{})
 	expectEqual(t, "action of M1", attack.RateLimit, w.mitigation(1).Action.Kind)
 	expectEqual(t, "treatment", "discard", w.treatmentOf("198.51.100.7"))
 }
@@ -261,7 +262,7 @@ func TestPropertyMitigationsEndAfterTheirAttacks(t *testing.T) {
 			case 1:
 				var req decide.EscalateRequest
 				for m := range w.s.Active() {
-					req.Reports = append(req.Reports, policy.AttackReport{ID: m.ID, At: w.now, Confidence: 1})
+					req.Reports = append(req.Reports, record.AttackReport{ID: m.ID, At: w.now, Confidence: 1})
 				}
 				d = w.decide(&req)
 			default:
@@ -271,7 +272,7 @@ func TestPropertyMitigationsEndAfterTheirAttacks(t *testing.T) {
 				revived++
 			}
 			for _, m := range w.decide(&decide.ExpireRequest{}).Mitigations {
-				if m.Phase == policy.Ending {
+				if m.Phase == record.Ending {
 					relaxed++
 				}
 			}
@@ -303,11 +304,11 @@ func checkEnding(t *testing.T, w *world) {
 	rules := map[flowspec.Key]bool{}
 	for m := range w.s.Mitigations() {
 		switch {
-		case m.Phase == policy.Over:
+		case m.Phase == record.Over:
 			continue
-		case !m.Expires.After(w.now), m.Phase == policy.Ending && !m.EndsAt.After(w.now):
+		case !m.Expires.After(w.now), m.Phase == record.Ending && !m.EndsAt.After(w.now):
 			t.Fatalf("M%d is still announced at %s with Expires = %s and EndsAt = %s, want it ended", m.ID, w.now, m.Expires, m.EndsAt)
-		case m.Phase == policy.Ending && (m.EndsAt.After(m.Expires) || m.EndsAt.Sub(w.now) > 8*m.Quiet):
+		case m.Phase == record.Ending && (m.EndsAt.After(m.Expires) || m.EndsAt.Sub(w.now) > 8*m.Quiet):
 			t.Fatalf("M%d: EndsAt = %s, want at most Expires (%s) and at most 8 hold-down times from now", m.ID, m.EndsAt, m.Expires)
 		}
 		for step := range m.InForce { // A discard stays beside a later blackhole.
@@ -362,17 +363,17 @@ func TestExtendDuringHoldDownAdjustsItsEnd(t *testing.T) {
 			p.Lifetime = row.lifetime
 			w := holdDownWorld(t, p)
 			w.now = noon().Add(3 * time.Minute)
-			w.must(policy.Ended, reason.AttackOver, end("a", 2))
+			w.must(record.Ended, reason.AttackOver, end("a", 2))
 			w.now = noon().Add(4 * time.Minute)
-			d := w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 1, Lifetime: row.extend})
-			m := w.expectPhase(policy.Ending, 2)
+			d := w.must(record.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 1, Lifetime: row.extend})
+			m := w.expectPhase(record.Ending, 2)
 			if want := noon().Add(row.want); !m.EndsAt.Equal(want) {
 				t.Errorf("EndsAt = %s, want %s", m.EndsAt, want)
 			}
 			expectText(t, d.Verdict.Reason, "hold-down time until "+m.EndsAt.UTC().Format(time.RFC3339))
 			w.now = m.EndsAt
-			w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
-			w.expectPhase(policy.Over, 0)
+			w.must(record.Ended, reason.Expired, &decide.ExpireRequest{})
+			w.expectPhase(record.Over, 0)
 		})
 	}
 }

@@ -6,11 +6,11 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 func rateOf(bytes flowspec.BytesPerSecond) attack.Action {
@@ -63,7 +63,7 @@ func TestLooserRateDoesNotWeakenStricterOne(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			w := newWorld(t, row.docs...)
 			for _, r := range []decide.Request{row.first, row.then} {
-				if d := w.decide(r); d.Verdict.Kind != policy.Mitigated && d.Verdict.Kind != policy.Merged {
+				if d := w.decide(r); d.Verdict.Kind != record.Mitigated && d.Verdict.Kind != record.Merged {
 					t.Fatalf("Decide(%T): verdict = %+v, want it accepted", r, d.Verdict)
 				}
 			}
@@ -105,40 +105,40 @@ func TestStrongerMitigationSupersedesWeakerOnlyForQuota(t *testing.T) {
 	full := func(t *testing.T, targets ...string) *world {
 		t.Helper()
 		w := newWorld(t, everywhere()...)
-		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, flood, pfxs(targets...)))
-		w.must(policy.Merged, reason.Merged, signal("b", 1, flood, pfxs(targets...)))
-		w.must(policy.Mitigated, reason.Started, discard("192.0.2.100/32"))
+		w.must(record.Mitigated, reason.Mitigated, signal("a", 1, flood, pfxs(targets...)))
+		w.must(record.Merged, reason.Merged, signal("b", 1, flood, pfxs(targets...)))
+		w.must(record.Mitigated, reason.Started, discard("192.0.2.100/32"))
 		return w
 	}
 	t.Run("with free quota", func(t *testing.T) {
 		w := newWorld(t, everywhere()...)
-		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, flood, pfxs("198.51.100.17/32")))
-		w.must(policy.Mitigated, reason.Started, discard("198.51.100.16/28"))
+		w.must(record.Mitigated, reason.Mitigated, signal("a", 1, flood, pfxs("198.51.100.17/32")))
+		w.must(record.Mitigated, reason.Started, discard("198.51.100.16/28"))
 		expectEqual(t, "treatment under both", "discard", w.treatmentOf("198.51.100.17"))
-		w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 2})
+		w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 2})
 		expectEqual(t, "treatment afterwards", "rate 8Mbps", w.treatmentOf("198.51.100.17"))
 	})
 	t.Run("by a policy's", func(t *testing.T) {
 		w := full(t, "192.0.2.17/32").as(detector)
-		d := w.must(policy.Mitigated, reason.Mitigated, udpCarpet("x", "192.0.2.16/28"))
+		d := w.must(record.Mitigated, reason.Mitigated, udpCarpet("x", "192.0.2.16/28"))
 		expectText(t, d.Verdict.Reason, "takes the place of M1, which filtered less")
-		if m := w.mitigation(1); m.End != policy.EndSuperseded || w.mitigation(2).Phase != policy.Active || w.routeCount() != 2 {
+		if m := w.mitigation(1); m.End != record.EndSuperseded || w.mitigation(2).Phase != record.Active || w.routeCount() != 2 {
 			t.Fatalf("M1.End = %q, M2.Phase = %s, %d routes, want EndSuperseded, Active and 2", m.End, phaseName(w.mitigation(2).Phase), w.routeCount())
 		}
 		if diff := cmp.Diff([]string{"x", "a", "b"}, causes(w.mitigation(3))); diff != "" {
 			t.Errorf("causes (-want +got):\n%s", diff)
 		}
-		d = w.must(policy.Merged, reason.Repetition, signal("a", 2, flood, pfxs("192.0.2.17/32")))
+		d = w.must(record.Merged, reason.Repetition, signal("a", 2, flood, pfxs("192.0.2.17/32")))
 		expectText(t, d.Verdict.Reason, "M3 of policy discards (discard) takes all that policy floods would (rate 8Mbps)", "stays for this attack")
-		w.must(policy.Ended, reason.AttackOver, end("x", 2))
-		w.must(policy.Ended, reason.AttackOver, end("b", 2))
+		w.must(record.Ended, reason.AttackOver, end("x", 2))
+		w.must(record.Ended, reason.AttackOver, end("b", 2))
 		// Attack a is now the only cause of M3.
-		w.must(policy.Merged, reason.Repetition, signal("a", 3, flood, pfxs("192.0.2.17/32")))
-		if m := w.mitigation(3); m.Phase != policy.Active {
+		w.must(record.Merged, reason.Repetition, signal("a", 3, flood, pfxs("192.0.2.17/32")))
+		if m := w.mitigation(3); m.Phase != record.Active {
 			t.Fatalf("M3.Phase = %s, want Active", phaseName(m.Phase))
 		}
-		w.must(policy.Ended, reason.AttackOver, end("a", 4))
-		if m := w.mitigation(3); m.End != policy.EndAttackOver {
+		w.must(record.Ended, reason.AttackOver, end("a", 4))
+		if m := w.mitigation(3); m.End != record.EndAttackOver {
 			t.Errorf("M3.End = %q, want EndAttackOver", m.End)
 		}
 	})
@@ -162,8 +162,8 @@ func TestStrongerMitigationSupersedesWeakerOnlyForQuota(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			w := full(t, row.targets...)
 			d := w.decide(row.stronger)
-			expectEqual(t, "started", row.supersedes, d.Verdict.Kind == policy.Mitigated)
-			expectEqual(t, "M1 superseded", row.supersedes, w.mitigation(1).End == policy.EndSuperseded)
+			expectEqual(t, "started", row.supersedes, d.Verdict.Kind == record.Mitigated)
+			expectEqual(t, "M1 superseded", row.supersedes, w.mitigation(1).End == record.EndSuperseded)
 		})
 	}
 }

@@ -11,11 +11,11 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 const gbps flowspec.BytesPerSecond = 1e9 / 8
@@ -50,29 +50,29 @@ func upstreamLastPolicy() *inventory.Policy {
 func transitWorld(t testing.TB, p *inventory.Policy) *world {
 	t.Helper()
 	w := finalizedWorld(t, append(append(baseDocs(), transitDocs()...), p)...)
-	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
+	w.must(record.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
 	return w
 }
 
 // transitLoad returns a load of the circuit to transit-a, measured by fnm-1 at the current time.
-func (w *world) transitLoad(rate flowspec.BytesPerSecond) policy.LinkLoad {
-	return policy.LinkLoad{Upstream: "transit-a", Rate: rate, At: w.now, Source: "fnm-1"}
+func (w *world) transitLoad(rate flowspec.BytesPerSecond) record.LinkLoad {
+	return record.LinkLoad{Upstream: "transit-a", Rate: rate, At: w.now, Source: "fnm-1"}
 }
 
 // escalateRequest returns the leader's escalation request with the load and with current reports
 // for M1, M2 and so on, one for each rate.
-func (w *world) escalateRequest(load policy.LinkLoad, rates ...flowspec.BytesPerSecond) *decide.EscalateRequest {
-	r := &decide.EscalateRequest{Loads: []policy.LinkLoad{load}}
+func (w *world) escalateRequest(load record.LinkLoad, rates ...flowspec.BytesPerSecond) *decide.EscalateRequest {
+	r := &decide.EscalateRequest{Loads: []record.LinkLoad{load}}
 	for i, rate := range rates {
-		r.Reports = append(r.Reports, policy.AttackReport{ID: policy.MitigationID(i + 1), At: w.now, Confidence: 1, Rate: rate})
+		r.Reports = append(r.Reports, record.AttackReport{ID: record.MitigationID(i + 1), At: w.now, Confidence: 1, Rate: rate})
 	}
 	return r
 }
 
 // blackholedUpstream returns the sorted IDs of the mitigations that own upstream blackhole routes,
 // once for each route.
-func (w *world) blackholedUpstream() []policy.MitigationID {
-	var out []policy.MitigationID
+func (w *world) blackholedUpstream() []record.MitigationID {
+	var out []record.MitigationID
 	for _, r := range w.s.Routes() {
 		if r.Kind == wanted.Upstream {
 			out = append(out, r.Owners...)
@@ -91,47 +91,47 @@ func TestUpstreamStepWaitsForFullCircuit(t *testing.T) {
 	for _, row := range []struct {
 		name  string
 		after time.Duration
-		loads func(w *world) []policy.LinkLoad
+		loads func(w *world) []record.LinkLoad
 		code  reason.Code
 	}{
-		{"no measurement", time.Hour, func(*world) []policy.LinkLoad { return nil }, reason.LinkNotFull},
-		{"below 90 percent", time.Hour, func(w *world) []policy.LinkLoad { return []policy.LinkLoad{w.transitLoad(8.9 * gbps)} }, reason.LinkNotFull},
-		{"full just now", time.Hour, func(w *world) []policy.LinkLoad { return []policy.LinkLoad{w.transitLoad(9 * gbps)} }, reason.Escalated},
-		{"full 30 seconds ago", time.Hour, func(w *world) []policy.LinkLoad {
+		{"no measurement", time.Hour, func(*world) []record.LinkLoad { return nil }, reason.LinkNotFull},
+		{"below 90 percent", time.Hour, func(w *world) []record.LinkLoad { return []record.LinkLoad{w.transitLoad(8.9 * gbps)} }, reason.LinkNotFull},
+		{"full just now", time.Hour, func(w *world) []record.LinkLoad { return []record.LinkLoad{w.transitLoad(9 * gbps)} }, reason.Escalated},
+		{"full 30 seconds ago", time.Hour, func(w *world) []record.LinkLoad {
 			l := w.transitLoad(10 * gbps)
 			l.At = w.now.Add(-30 * time.Second)
-			return []policy.LinkLoad{l}
+			return []record.LinkLoad{l}
 		}, reason.Escalated},
-		{"full 31 seconds ago", time.Hour, func(w *world) []policy.LinkLoad {
+		{"full 31 seconds ago", time.Hour, func(w *world) []record.LinkLoad {
 			l := w.transitLoad(10 * gbps)
 			l.At = w.now.Add(-31 * time.Second)
-			return []policy.LinkLoad{l}
+			return []record.LinkLoad{l}
 		}, reason.LinkNotFull},
-		{"a second detector measures less", time.Hour, func(w *world) []policy.LinkLoad {
+		{"a second detector measures less", time.Hour, func(w *world) []record.LinkLoad {
 			l := w.transitLoad(4 * gbps)
 			l.Source = "tap"
-			return []policy.LinkLoad{w.transitLoad(9.5 * gbps), l}
+			return []record.LinkLoad{w.transitLoad(9.5 * gbps), l}
 		}, reason.Escalated},
-		{"another link is full", time.Hour, func(w *world) []policy.LinkLoad {
+		{"another link is full", time.Hour, func(w *world) []record.LinkLoad {
 			l := w.transitLoad(10 * gbps)
 			l.Upstream = "transit-b"
-			return []policy.LinkLoad{l}
+			return []record.LinkLoad{l}
 		}, reason.LinkNotFull},
-		{"measured by a quarantined detector", time.Hour, func(w *world) []policy.LinkLoad {
+		{"measured by a quarantined detector", time.Hour, func(w *world) []record.LinkLoad {
 			w.decide(&decide.QuarantineRequest{Source: "tap"})
 			l := w.transitLoad(10 * gbps)
 			l.Source = "detector/tap"
-			return []policy.LinkLoad{l}
+			return []record.LinkLoad{l}
 		}, reason.LinkNotFull},
-		{"full before the step is due", time.Minute - 1, func(w *world) []policy.LinkLoad { return []policy.LinkLoad{w.transitLoad(10 * gbps)} }, reason.NothingToDo},
-		{"full when it is due", time.Minute, func(w *world) []policy.LinkLoad { return []policy.LinkLoad{w.transitLoad(10 * gbps)} }, reason.Escalated},
+		{"full before the step is due", time.Minute - 1, func(w *world) []record.LinkLoad { return []record.LinkLoad{w.transitLoad(10 * gbps)} }, reason.NothingToDo},
+		{"full when it is due", time.Minute, func(w *world) []record.LinkLoad { return []record.LinkLoad{w.transitLoad(10 * gbps)} }, reason.Escalated},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			p := upstreamLastPolicy()
 			p.Lifetime = 2 * time.Hour
 			w := transitWorld(t, p)
 			w.now = noon().Add(row.after)
-			r := w.escalateRequest(policy.LinkLoad{}, 2*gbps)
+			r := w.escalateRequest(record.LinkLoad{}, 2*gbps)
 			r.Loads = row.loads(w)
 			d := w.decide(r)
 			if got := w.blackholedUpstream(); d.Verdict.Reason.Code != row.code || (len(got) > 0) != (row.code == reason.Escalated) {
@@ -152,7 +152,7 @@ func TestUpstreamStepExplainsWaitAndEscalation(t *testing.T) {
 		t.Errorf("NextStep() = %s, %+v, want 12:01 and LinkNotFull", at, why)
 	}
 	expectText(t, why, "step 2 (upstream transit-a) waits until the circuit is full: 9Gbps or more from transit-a")
-	d := w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(9.71234*gbps), 2*gbps))
+	d := w.must(record.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(9.71234*gbps), 2*gbps))
 	const said = "9.71Gbps of 10Gbps (97 %) arrive from transit-a, as measured by fnm-1; the traffic that is sent to 198.51.100.7 of customer uni-a is discarded there, to protect up to 2 other customers"
 	expectText(t, d.Verdict.Reason, "1 mitigation escalated", said)
 	m := w.mitigation(1)
@@ -173,20 +173,20 @@ func TestUpstreamBlackholesLargestAttacksFirst(t *testing.T) {
 	for _, row := range []struct {
 		name  string
 		rates []flowspec.BytesPerSecond
-		want  []policy.MitigationID // blackholed immediately
-		then  []policy.MitigationID // blackholed after a later measurement of a full circuit
+		want  []record.MitigationID // blackholed immediately
+		then  []record.MitigationID // blackholed after a later measurement of a full circuit
 	}{
-		{"the largest is enough", []flowspec.BytesPerSecond{2 * gbps, 5 * gbps, 3 * gbps}, []policy.MitigationID{2}, []policy.MitigationID{2, 3}},
-		{"stops after two without relief", []flowspec.BytesPerSecond{0.55 * gbps, 0.6 * gbps, 0.7 * gbps}, []policy.MitigationID{2, 3}, []policy.MitigationID{2, 3}},
-		{"all are needed", []flowspec.BytesPerSecond{0.4 * gbps, 0.3 * gbps, 0.2 * gbps}, []policy.MitigationID{1, 2, 3}, []policy.MitigationID{1, 2, 3}},
-		{"attack rates unknown", []flowspec.BytesPerSecond{0, 0, 0}, []policy.MitigationID{1}, []policy.MitigationID{1, 2}},
+		{"the largest is enough", []flowspec.BytesPerSecond{2 * gbps, 5 * gbps, 3 * gbps}, []record.MitigationID{2}, []record.MitigationID{2, 3}},
+		{"stops after two without relief", []flowspec.BytesPerSecond{0.55 * gbps, 0.6 * gbps, 0.7 * gbps}, []record.MitigationID{2, 3}, []record.MitigationID{2, 3}},
+		{"all are needed", []flowspec.BytesPerSecond{0.4 * gbps, 0.3 * gbps, 0.2 * gbps}, []record.MitigationID{1, 2, 3}, []record.MitigationID{1, 2, 3}},
+		{"attack rates unknown", []flowspec.BytesPerSecond{0, 0, 0}, []record.MitigationID{1}, []record.MitigationID{1, 2}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := transitWorld(t, upstreamLastPolicy())
-			w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.20/32")))
-			w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.40/32")))
+			w.must(record.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.20/32")))
+			w.must(record.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.40/32")))
 			w.now = noon().Add(time.Minute)
-			w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), row.rates...))
+			w.must(record.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), row.rates...))
 			if diff := cmp.Diff(row.want, w.blackholedUpstream()); diff != "" {
 				t.Fatalf("blackholed immediately (-want +got):\n%s", diff)
 			}
@@ -235,7 +235,7 @@ func TestNoBlackholeIfNormalTrafficFillsCircuit(t *testing.T) {
 			r := w.escalateRequest(w.transitLoad(row.load), 0.04*gbps)
 			r.Attacks = row.attacks
 			// The verdict is Escalated even if it only records the refusal.
-			w.must(policy.Mitigated, reason.Escalated, r)
+			w.must(record.Mitigated, reason.Escalated, r)
 			if row.want == "" {
 				w.expectHold(w.now.Add(30 * time.Minute))
 				return
@@ -244,9 +244,9 @@ func TestNoBlackholeIfNormalTrafficFillsCircuit(t *testing.T) {
 			if expectText(t, why, row.want); len(w.blackholedUpstream()) > 0 {
 				t.Errorf("blackholed upstream = %v, want none", w.blackholedUpstream())
 			}
-			w.must(policy.Observed, reason.NothingToDo, r)
+			w.must(record.Observed, reason.NothingToDo, r)
 			r.Attacks = gbps // further attacks have begun
-			w.must(policy.Mitigated, reason.Escalated, r)
+			w.must(record.Mitigated, reason.Escalated, r)
 			w.expectHold(w.now.Add(30 * time.Minute))
 		})
 	}
@@ -271,7 +271,7 @@ func TestPolicySkipsUpstreamThatDropsRPKIInvalid(t *testing.T) {
 			transitA(docs).RPKI = inventory.RPKIOrigin
 			p.Ladder[1].Action = attack.Action{Kind: attack.RTBH, Upstreams: row.asks}
 			w := finalizedWorld(t, append(append(baseDocs(), docs...), p)...)
-			w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
+			w.must(record.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
 			w.now = noon().Add(time.Minute)
 			l := w.transitLoad(10 * gbps)
 			l.Upstream = row.full
@@ -290,9 +290,9 @@ func TestVerdictReportsPartialUpstreamDiscard(t *testing.T) {
 	docs := transitDocs()
 	transitA(docs).Effect = inventory.EffectPartial
 	w := finalizedWorld(t, append(append(baseDocs(), docs...), upstreamLastPolicy())...)
-	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
+	w.must(record.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
 	w.now = noon().Add(time.Minute)
-	d := w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
+	d := w.must(record.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 	expectText(t, d.Verdict.Reason, "; part of the traffic that is sent to 198.51.100.7 of customer uni-a is discarded there")
 }
 
@@ -304,13 +304,13 @@ func TestDuplicateBlackholeDoesNotDelayNextOne(t *testing.T) {
 	for _, order := range []attack.Action{attack.AskUpstream("transit-a"), attack.AskUpstream("transit-b")} {
 		t.Run(order.String(), func(t *testing.T) {
 			w := transitWorld(t, upstreamLastPolicy())
-			w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.20/32")))
-			w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.40/32")))
-			w.must(policy.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("198.51.100.7/32"), Action: order, Lifetime: time.Hour})
+			w.must(record.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.20/32")))
+			w.must(record.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.40/32")))
+			w.must(record.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("198.51.100.7/32"), Action: order, Lifetime: time.Hour})
 			w.now = noon().Add(2 * time.Minute)
 			average := w.transitLoad(10 * gbps)
 			average.Over = time.Minute
-			w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(average, 3*gbps))
+			w.must(record.Mitigated, reason.Escalated, w.escalateRequest(average, 3*gbps))
 			again := w.decide(w.escalateRequest(average, 0, 2*gbps)).Verdict.Reason.Code
 			if known := order.Upstreams == "transit-a"; known != (again == reason.Escalated) {
 				t.Errorf("next step right after that of M1: reason = %s, want escalated = %t", again, known)
@@ -321,11 +321,11 @@ func TestDuplicateBlackholeDoesNotDelayNextOne(t *testing.T) {
 		// The duplicate step of M1 brings no relief, so M2 escalates in the same decision. M3 is
 		// the manual blackhole.
 		w := transitWorld(t, upstreamLastPolicy())
-		w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.20/32")))
-		w.must(policy.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("198.51.100.7/32"), Action: attack.AskUpstream("transit-a"), Lifetime: time.Hour})
+		w.must(record.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.20/32")))
+		w.must(record.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("198.51.100.7/32"), Action: attack.AskUpstream("transit-a"), Lifetime: time.Hour})
 		w.now = noon().Add(time.Minute)
-		w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 3*gbps, 2*gbps))
-		if diff := cmp.Diff([]policy.MitigationID{1, 2, 3}, w.blackholedUpstream()); diff != "" {
+		w.must(record.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 3*gbps, 2*gbps))
+		if diff := cmp.Diff([]record.MitigationID{1, 2, 3}, w.blackholedUpstream()); diff != "" {
 			t.Errorf("blackholed upstream (-want +got):\n%s", diff)
 		}
 	})
@@ -335,19 +335,19 @@ func TestDuplicateBlackholeDoesNotDelayNextOne(t *testing.T) {
 // an attack returned still counts, because a revival during the hold announces no new blackhole.
 func TestCircuitLoadReportStaysValidWhenAttackReturns(t *testing.T) {
 	w := transitWorld(t, upstreamLastPolicy())
-	w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.20/32")))
+	w.must(record.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.20/32")))
 	w.now = noon().Add(time.Minute)
-	w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
+	w.must(record.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 	w.now = noon().Add(5 * time.Minute)
-	w.must(policy.Ended, reason.AttackOver, end("a", 2))
+	w.must(record.Ended, reason.AttackOver, end("a", 2))
 	w.now = noon().Add(6 * time.Minute)
-	w.must(policy.Merged, reason.Revived, signal("a", 3, dns, pfxs("198.51.100.7/32")))
+	w.must(record.Merged, reason.Revived, signal("a", 3, dns, pfxs("198.51.100.7/32")))
 	// M1 was blackholed at 12:01 and revived at 12:06. The average over the last minute must let M2
 	// escalate.
 	average := w.transitLoad(10 * gbps)
 	average.Over = time.Minute
-	w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(average, 0, 2*gbps))
-	if diff := cmp.Diff([]policy.MitigationID{1, 2}, w.blackholedUpstream()); diff != "" {
+	w.must(record.Mitigated, reason.Escalated, w.escalateRequest(average, 0, 2*gbps))
+	if diff := cmp.Diff([]record.MitigationID{1, 2}, w.blackholedUpstream()); diff != "" {
 		t.Errorf("blackholed upstream (-want +got):\n%s", diff)
 	}
 }
@@ -367,21 +367,21 @@ func TestCircuitLoadReportStaysValidAfterExtension(t *testing.T) {
 			order.Lifetime, order.BreakGlass = 10*time.Minute, row.breakGlass
 			if w.as("operator/carol").decide(order); !row.breakGlass {
 				w.now = noon().Add(time.Minute)
-				w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
+				w.as(bob).must(record.Mitigated, reason.Approved, approve(1))
 			}
 			// The function full reports whether a full load, averaged over the given time up to
 			// now, counts as a full circuit.
 			full := func(over time.Duration) bool {
 				l := w.transitLoad(10 * gbps)
 				l.Over = over
-				return len(decide.FullUpstreams(w.s, []policy.LinkLoad{l}, w.now)) > 0
+				return len(decide.FullUpstreams(w.s, []record.LinkLoad{l}, w.now)) > 0
 			}
 			if full(time.Second) {
 				t.Error("FullUpstreams counts a load from before the start, want it ignored")
 			}
 			w.now = noon().Add(4 * time.Minute)
-			w.as("operator/carol").must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ExtendRequest{ID: 1, Lifetime: time.Hour})
-			w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
+			w.as("operator/carol").must(record.AwaitsApproval, reason.AwaitsApproval, &decide.ExtendRequest{ID: 1, Lifetime: time.Hour})
+			w.as(bob).must(record.Mitigated, reason.Approved, approve(1))
 			if !full(time.Minute) {
 				t.Error("FullUpstreams ignores a load from before the extension, want it counted")
 			}
@@ -398,7 +398,7 @@ func TestStepEscalatesIfAnyOfItsCircuitsIsFull(t *testing.T) {
 	w.now = noon().Add(time.Minute)
 	l := w.transitLoad(10 * gbps)
 	l.Upstream = "transit-b"
-	w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(l, gbps))
+	w.must(record.Mitigated, reason.Escalated, w.escalateRequest(l, gbps))
 }
 
 // TestNextStepReportsDeletedUpstream checks the reason that NextStep returns for a step whose only
@@ -407,7 +407,7 @@ func TestNextStepReportsDeletedUpstream(t *testing.T) {
 	w := transitWorld(t, upstreamLastPolicy())
 	other := upstreamLastPolicy()
 	other.Ladder[1].Action = attack.AskUpstream("transit-b")
-	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{
+	w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{
 		Documents: []inventory.Document{other}, Deletes: []inventory.DocumentRef{{Kind: inventory.KindUpstream, Name: "transit-a"}},
 	})
 	_, why := decide.NextStep(w.mitigation(1), w.s)
@@ -422,13 +422,13 @@ func TestStepSkipsDeletedUpstreamOrClass(t *testing.T) {
 		p := upstreamLastPolicy()
 		p.Ladder[1].Action = attack.AskUpstream("transit-a", "transit-b")
 		w := holdingWorld(t, p)
-		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{
+		w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{
 			Documents: []inventory.Document{upstreamLastPolicy()}, Deletes: []inventory.DocumentRef{{Kind: inventory.KindUpstream, Name: "transit-b"}},
 		})
 		w.expectHold(noon().Add(31 * time.Minute))
 		w.expireAt(noon().Add(31 * time.Minute))
 		w.now = w.now.Add(time.Minute)
-		w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
+		w.must(record.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 		if m := w.expectHold(w.now.Add(time.Hour)); m.Action != attack.AskUpstream("transit-a") {
 			t.Errorf("action = %s, want upstream transit-a", m.Action)
 		}
@@ -444,15 +444,15 @@ func TestStepSkipsDeletedUpstreamOrClass(t *testing.T) {
 		p := upstreamLastPolicy()
 		p.Ladder[1].Action = attack.AskUpstream("transit-a", "transit-b/udp")
 		w := finalizedWorld(t, append(append(baseDocs(), docs...), p)...)
-		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
+		w.must(record.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
 		// This apply removes the class udp again, but M1 keeps the steps that it started with.
-		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: append(transitDocs(), upstreamLastPolicy())})
+		w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: append(transitDocs(), upstreamLastPolicy())})
 		w.now = noon().Add(time.Minute)
 		l := w.transitLoad(10 * gbps)
 		l.Upstream = "transit-b"
-		d := w.must(policy.Observed, reason.LinkNotFull, w.escalateRequest(l, 2*gbps))
+		d := w.must(record.Observed, reason.LinkNotFull, w.escalateRequest(l, 2*gbps))
 		expectText(t, d.Verdict.Reason, "waits until the circuit is full: 9Gbps or more from transit-a")
-		w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
+		w.must(record.Mitigated, reason.Escalated, w.escalateRequest(w.transitLoad(10*gbps), 2*gbps))
 		if m := w.mitigation(1); m.Action != attack.AskUpstream("transit-a") {
 			t.Errorf("action = %s, want upstream transit-a", m.Action)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // newMailWorld returns a world in which customer uni-a has the contacts.
@@ -23,7 +24,7 @@ func newMailWorld(t *testing.T, contacts ...string) *world {
 	c := *baseDocs()[0].(*inventory.Customer)
 	c.Contacts = contacts
 	if len(contacts) > 0 {
-		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&c}})
+		w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&c}})
 	}
 	return w
 }
@@ -103,22 +104,22 @@ func TestCustomerNoticesAreQueuedAndBatched(t *testing.T) {
 func TestNoticeIsPendingUntilAllContactsAreTried(t *testing.T) {
 	w := newMailWorld(t, "noc@uni-a.example", "it@uni-a.example")
 	w.decide(signal("a", 1, attack.VectorDNSAmplification, pfxs("198.51.100.1/32")))
-	var keys []policy.NoticeKey
+	var keys []record.NoticeKey
 	for n := range w.s.Notices() {
 		keys = append(keys, n.Key())
 	}
 	// The function mailed records the result for one address: EventTold if the mail was sent, and
 	// EventNotTold if it failed.
-	mailed := func(to string, what policy.EventKind) decide.Request {
-		return &decide.MailedRequest{Mails: []policy.Mailed{{Notices: keys, Address: to, What: what, Text: to + ": why"}}}
+	mailed := func(to string, what record.EventKind) decide.Request {
+		return &decide.MailedRequest{Mails: []record.Mailed{{Notices: keys, Address: to, What: what, Text: to + ": why"}}}
 	}
-	w.must(policy.Merged, reason.Mailed, mailed("noc@uni-a.example", policy.EventTold))
+	w.must(record.Merged, reason.Mailed, mailed("noc@uni-a.example", record.EventTold))
 	if diff := cmp.Diff([]string{"M1 begun 2 noc@uni-a.example"}, pendingNotices(w)); diff != "" {
 		t.Errorf("pending notices after the first mail (-want +got):\n%s", diff)
 	}
 	// A leader that does not know of the first result repeats it, which changes nothing.
-	w.must(policy.Observed, reason.NothingToDo, mailed("noc@uni-a.example", policy.EventTold))
-	w.must(policy.Merged, reason.Mailed, mailed("it@uni-a.example", policy.EventNotTold))
+	w.must(record.Observed, reason.NothingToDo, mailed("noc@uni-a.example", record.EventTold))
+	w.must(record.Merged, reason.Mailed, mailed("it@uni-a.example", record.EventNotTold))
 	if got := pendingNotices(w); got != nil {
 		t.Errorf("pending notices after both results = %q, want none", got)
 	}

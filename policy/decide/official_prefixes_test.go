@@ -6,11 +6,11 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestTargetsAreClippedToOfficialPrefixes checks that a target is mitigated as far as it lies in
@@ -44,7 +44,7 @@ func TestTargetsAreClippedToOfficialPrefixes(t *testing.T) {
 					}
 					continue
 				}
-				if d.Verdict.Kind != policy.Mitigated {
+				if d.Verdict.Kind != record.Mitigated {
 					t.Fatalf("%s: reason = %s, want verdict Mitigated", who, d.Verdict.Reason)
 				}
 				m := d.Mitigations[0]
@@ -59,6 +59,6 @@ func TestTargetsAreClippedToOfficialPrefixes(t *testing.T) {
 	}
 	// A target is refused if its halves belong to different customers.
 	docs := append(edgeDocs(1000, func(c *inventory.Customer) { c.Official = pfxs("203.0.113.0/25") }), &inventory.Customer{ID: "b", Official: pfxs("203.0.113.128/25")})
-	d := newWorld(t, docs...).must(policy.Refused, reason.TargetsSpanCustomers, discard("203.0.113.0/24"))
+	d := newWorld(t, docs...).must(record.Refused, reason.TargetsSpanCustomers, discard("203.0.113.0/24"))
 	expectText(t, d.Verdict.Reason, "a, b")
 }

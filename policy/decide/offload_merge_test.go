@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 const ntpFlood = "ipv4 proto udp sport 123 len 468"
@@ -25,12 +26,12 @@ const ntpFlood = "ipv4 proto udp sport 123 len 468"
 type network struct {
 	*world
 	t       *testing.T
-	reports map[policy.MitigationID]policy.AttackReport
+	reports map[record.MitigationID]record.AttackReport
 	attacks int
 	// relieved is the time of the last load that did not fill the circuit.
 	relieved time.Time
 	// baseline returns the result of a baseline check. By default every baseline is spared.
-	baseline func(inventory.CustomerID, flowspec.Match) policy.BaselineEffect
+	baseline func(inventory.CustomerID, flowspec.Match) record.BaselineEffect
 	// amend, if it is set, changes each request that run submits.
 	amend func(*decide.OffloadRequest)
 }
@@ -47,9 +48,9 @@ func mergingUpstream(merge bool) *inventory.Upstream {
 // for several victims may be merged into wider ones for the provider.
 func newNetwork(t *testing.T, merge bool) *network {
 	t.Helper()
-	n := &network{world: &world{t: t, s: policy.NewState(), now: noon(), by: "operator/alice"}, t: t, reports: map[policy.MitigationID]policy.AttackReport{}}
-	n.baseline = func(inventory.CustomerID, flowspec.Match) policy.BaselineEffect { return policy.BaselineSpared }
-	n.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
+	n := &network{world: &world{t: t, s: policy.NewState(), now: noon(), by: "operator/alice"}, t: t, reports: map[record.MitigationID]record.AttackReport{}}
+	n.baseline = func(inventory.CustomerID, flowspec.Match) record.BaselineEffect { return record.BaselineSpared }
+	n.must(record.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMax})
 	docs := []inventory.Document{
 		router("edge-1", "edge", "127.0.0.11", 3000, flowspec.IPv4, flowspec.IPv6), providerPeer(10), mergingUpstream(merge),
 		&inventory.Policy{Name: "all", Action: attack.Action{Kind: attack.Discard}, Lifetime: time.Hour},
@@ -73,7 +74,7 @@ func (n *network) attack(target, match string, rate flowspec.BytesPerSecond) {
 		s.Signatures = []attack.Signature{{Match: parsed}}
 	}))
 	if id := d.Verdict.Mitigation; id != 0 {
-		n.reports[id] = policy.AttackReport{ID: id, At: n.now, Rate: rate}
+		n.reports[id] = record.AttackReport{ID: id, At: n.now, Rate: rate}
 	}
 }
 
@@ -97,16 +98,16 @@ func (n *network) run(seconds int, load flowspec.BytesPerSecond) {
 			n.relieved = n.now
 		}
 		measured.Relieved = n.relieved
-		r := &decide.OffloadRequest{Loads: []policy.LinkLoad{measured}, Baselines: decide.WantedBaselineChecks(n.s)}
+		r := &decide.OffloadRequest{Loads: []record.LinkLoad{measured}, Baselines: decide.WantedBaselineChecks(n.s)}
 		for m := range n.s.Active() {
-			if report, ok := n.reports[m.ID]; ok && m.Phase == policy.Active {
+			if report, ok := n.reports[m.ID]; ok && m.Phase == record.Active {
 				r.Reports = append(r.Reports, report)
 			}
 		}
 		for _, check := range r.Baselines {
 			for i, wanted := range check.Customers {
 				c, _ := n.s.Customer(wanted.Customer)
-				check.Customers[i] = policy.Coverage{Customer: c.ID, Prefixes: c.Official, Baseline: n.baseline(c.ID, check.Match)}
+				check.Customers[i] = record.Coverage{Customer: c.ID, Prefixes: c.Official, Baseline: n.baseline(c.ID, check.Match)}
 			}
 		}
 		if n.amend != nil {
@@ -261,11 +262,11 @@ func TestMergedRuleUsesTheMatchThatSparesMostCustomers(t *testing.T) {
 	const wide, narrow = "ipv4 proto udp len 1028", "ipv4 proto udp sport 444-65535 len 1028"
 	n := newNetwork(t, true)
 	// The wide match, which most victims have, would harm the normal traffic of the bystander c1.
-	n.baseline = func(id inventory.CustomerID, match flowspec.Match) policy.BaselineEffect {
+	n.baseline = func(id inventory.CustomerID, match flowspec.Match) record.BaselineEffect {
 		if _, hasPorts := match.Component(flowspec.SourcePort); id == "c1" && !hasPorts {
-			return policy.BaselineHarmed
+			return record.BaselineHarmed
 		}
-		return policy.BaselineSpared
+		return record.BaselineSpared
 	}
 	for i := range 16 {
 		n.attack(fmt.Sprintf("10.0.%d.0/24", 3*i), []string{narrow, wide, wide}[i%3], gbps)
@@ -282,9 +283,9 @@ func TestMergedRuleUsesTheMatchThatSparesMostCustomers(t *testing.T) {
 // covered only if the match is known to spare its baseline, and that adjacent victims are merged
 // without baselines.
 func TestMergedRuleSparesNormalTrafficOfNonVictims(t *testing.T) {
-	for _, effect := range []policy.BaselineEffect{policy.BaselineUnknown, policy.BaselineHarmed} {
+	for _, effect := range []record.BaselineEffect{record.BaselineUnknown, record.BaselineHarmed} {
 		n := newNetwork(t, true)
-		n.baseline = func(inventory.CustomerID, flowspec.Match) policy.BaselineEffect { return effect }
+		n.baseline = func(inventory.CustomerID, flowspec.Match) record.BaselineEffect { return effect }
 		// The customers c0 to c14 are attacked, so the rules must stop short of c15's 10.0.15.0/24.
 		for i := range 16 {
 			if i != 15 {
@@ -369,7 +370,7 @@ func TestWithdrawalRemovesCustomerFromMergedRule(t *testing.T) {
 	if len(n.mitigation(16).Merged) != 1 {
 		t.Fatalf("M16 holds %d merged rules, want 1", len(n.mitigation(16).Merged))
 	}
-	n.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 16})
+	n.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 16})
 	n.expectDestinations("after the withdrawal for c45", "10.0.0.0/20 10.0.16.0/20 10.0.32.0/21 10.0.40.0/22 10.0.44.0/24 10.0.46.0/23")
 	n.decide(&decide.WithdrawAllRequest{})
 	n.expectDestinations("after the withdrawal of all", "")
@@ -420,7 +421,7 @@ func TestNewVictimReplacesOldestInProviderQuota(t *testing.T) {
 		n.run(7, 2*gbps)
 	}
 	// The flood on the victim that made room last turns out to continue.
-	n.reports[22] = policy.AttackReport{ID: 22, At: n.now, Rate: 9 * gbps}
+	n.reports[22] = record.AttackReport{ID: 22, At: n.now, Rate: 9 * gbps}
 	if n.run(1, 10*gbps); !n.filters("10.0.21.10") {
 		t.Errorf("the provider has rules for %s, want one for 10.0.21.10 again", n.destinations())
 	}
@@ -435,8 +436,8 @@ func TestSteadyCarpetBombingKeepsItsProviderRules(t *testing.T) {
 	want := n.destinations()
 	// The provider has the rules of M1 to M8, so only the attacks of M9 to M16 are still reported.
 	for range 12 {
-		for id := policy.MitigationID(9); id <= 16; id++ {
-			n.reports[id] = policy.AttackReport{ID: id, At: n.now, Rate: gbps}
+		for id := record.MitigationID(9); id <= 16; id++ {
+			n.reports[id] = record.AttackReport{ID: id, At: n.now, Rate: gbps}
 		}
 		n.run(10, 10*gbps)
 		n.expectDestinations("while the other victims are still reported", want)
@@ -456,14 +457,14 @@ func TestPropertyMergedRulesCoverOnlyPermittedAddresses(t *testing.T) {
 		r := rand.New(rand.NewPCG(seed, 8))
 		n := newNetwork(t, true)
 		// The customers from c56 on are never attacked, and have no baseline or a harmed one.
-		n.baseline = func(id inventory.CustomerID, _ flowspec.Match) policy.BaselineEffect {
+		n.baseline = func(id inventory.CustomerID, _ flowspec.Match) record.BaselineEffect {
 			switch id {
 			case "c57":
-				return policy.BaselineUnknown
+				return record.BaselineUnknown
 			case "c60":
-				return policy.BaselineHarmed
+				return record.BaselineHarmed
 			}
-			return policy.BaselineSpared
+			return record.BaselineSpared
 		}
 		forbidden := map[int]string{57: "no baseline", 60: "a harmed baseline"}
 		for step := range 50 {
@@ -478,7 +479,7 @@ func TestPropertyMergedRulesCoverOnlyPermittedAddresses(t *testing.T) {
 					forbidden[customer] = name
 				}
 			case 1:
-				n.decide(&decide.WithdrawRequest{ID: policy.MitigationID(1 + r.IntN(n.attacks+1))})
+				n.decide(&decide.WithdrawRequest{ID: record.MitigationID(1 + r.IntN(n.attacks+1))})
 			case 2:
 				n.decide(end(fmt.Sprint("a", 1+r.IntN(n.attacks+1)), 2))
 				n.now = n.now.Add(time.Duration(r.IntN(600)) * time.Second)

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestDisplacedProviderRuleReturnsWithoutNewReport checks that a flood that is reported only once
@@ -104,7 +104,7 @@ func (n *network) expectHeld() {
 // each victim.
 func TestMergedRuleDoesNotShrinkWhenOlderOffloadsExpire(t *testing.T) {
 	n := newNetwork(t, true)
-	n.baseline = func(inventory.CustomerID, flowspec.Match) policy.BaselineEffect { return policy.BaselineUnknown }
+	n.baseline = func(inventory.CustomerID, flowspec.Match) record.BaselineEffect { return record.BaselineUnknown }
 	// The customers c0 to c7 get their own rules at the provider, which are held for 30 minutes.
 	// After 25 minutes, attacks on c8 to c15 exceed the quota and cause the merge.
 	n.attackCustomers(0, 8, 1)
@@ -120,7 +120,7 @@ func TestMergedRuleDoesNotShrinkWhenOlderOffloadsExpire(t *testing.T) {
 // the attacks end that it hides, even if it has more victims than one decision otherwise offloads.
 func TestMergedRuleDoesNotShrinkWhenHiddenAttacksEnd(t *testing.T) {
 	n := newNetwork(t, true)
-	n.baseline = func(inventory.CustomerID, flowspec.Match) policy.BaselineEffect { return policy.BaselineUnknown }
+	n.baseline = func(inventory.CustomerID, flowspec.Match) record.BaselineEffect { return record.BaselineUnknown }
 	// Both halves of 48 customers' prefixes are attacked. One decision normally offloads at most 64
 	// mitigations.
 	for i := range 96 {
@@ -149,7 +149,7 @@ func (n *network) filteredAddresses() float64 {
 		}
 		all = append(all, destination)
 	}
-	return policy.AddressCount(all)
+	return record.AddressCount(all)
 }
 
 // TestSplitMergedRuleUsesQuotaForLargestPrefixes checks that a carpet over prefixes with links
@@ -218,7 +218,7 @@ func linkLayouts() map[string]linkLayout {
 // customer's prefix.
 func (n *network) filteredCustomers(l linkLayout) float64 {
 	n.t.Helper()
-	return n.filteredAddresses() / policy.AddressCount(pfxs(fmt.Sprintf(l.official, 0)))
+	return n.filteredAddresses() / record.AddressCount(pfxs(fmt.Sprintf(l.official, 0)))
 }
 
 // TestSingleVictimsDoNotDisplaceMultiVictimPrefixes checks that parts with two victims keep the
@@ -239,15 +239,15 @@ func TestSingleVictimsDoNotDisplaceMultiVictimPrefixes(t *testing.T) {
 			n.run(2, 10*gbps)
 			// The eight pairs fill the quota. M3, M6 and so on are the single victims, and each is
 			// now reported above the 0.5 Gbps of a pair.
-			for id := policy.MitigationID(3); id <= 24; id += 3 {
-				n.reports[id] = policy.AttackReport{ID: id, At: n.now, Rate: 0.7 * gbps}
+			for id := record.MitigationID(3); id <= 24; id += 3 {
+				n.reports[id] = record.AttackReport{ID: id, At: n.now, Rate: 0.7 * gbps}
 			}
 			n.run(2, 10*gbps)
 			if got := n.filteredCustomers(l); got != 16 {
 				t.Errorf("the provider filters %v customers (%s), want the 16 in pairs", got, n.destinations())
 			}
 			// M3 mitigates the attack on c2.
-			n.reports[3] = policy.AttackReport{ID: 3, At: n.now, Rate: 5 * gbps}
+			n.reports[3] = record.AttackReport{ID: 3, At: n.now, Rate: 5 * gbps}
 			n.run(1, 10*gbps)
 			if large := pfx(fmt.Sprintf(l.official, 2)); !n.filters(large.Addr().String()) {
 				t.Errorf("the provider has rules for %s, want one for %s", n.destinations(), large)
@@ -305,7 +305,7 @@ func TestMergedRuleNeedsTheFloodOnItsCircuit(t *testing.T) {
 		n.now = n.now.Add(time.Minute)
 		n.run(1, row.before)
 		n.amend = func(r *decide.OffloadRequest) {
-			r.Loads = append(r.Loads, policy.LinkLoad{Upstream: "transit-b", Rate: row.other, At: n.now})
+			r.Loads = append(r.Loads, record.LinkLoad{Upstream: "transit-b", Rate: row.other, At: n.now})
 			for i := range r.Baselines {
 				r.Baselines[i].SeenAt = row.seenAt
 				r.Baselines[i].AbsentAt = row.absentAt
@@ -329,7 +329,7 @@ func quarantinedCarpet(t *testing.T) *network {
 	rules := n.providerRules()
 	i := slices.IndexFunc(rules, func(r flowspec.Rule) bool { return r.Match.Reaches(pfx("10.0.16.0/20")) })
 	request := &decide.QuarantineRuleRequest{Router: "peer-a", Key: rules[i].Match.Key(), Said: "code 3(update message error)"}
-	n.asNode(func() { n.must(policy.Mitigated, reason.RuleQuarantined, request) })
+	n.asNode(func() { n.must(record.Mitigated, reason.RuleQuarantined, request) })
 	return n
 }
 
@@ -356,8 +356,8 @@ func TestProviderQuarantineDoesNotDependOnDerivedRules(t *testing.T) {
 // it to the provider again, and is recorded in the history of M16, which holds the rule.
 func TestReleaseOfMergedRuleIsRecorded(t *testing.T) {
 	n := quarantinedCarpet(t)
-	n.must(policy.Ended, reason.RuleReleased, &decide.ReleaseRulesRequest{Router: "peer-a"})
+	n.must(record.Ended, reason.RuleReleased, &decide.ReleaseRulesRequest{Router: "peer-a"})
 	n.expectDestinations("after the release", mergedCarpet)
 	history := n.mitigation(16).History
-	expectEqual(t, "last event of the holder", policy.EventLetIn, history[len(history)-1].What)
+	expectEqual(t, "last event of the holder", record.EventLetIn, history[len(history)-1].What)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 func providerPeer(maxPrefix int) *inventory.Router {
@@ -88,7 +89,7 @@ func TestOffloadPrecedesUpstreamBlackhole(t *testing.T) {
 	w.expectOffloaded(t)
 	w.leaderTick(10*gbps, 8*gbps)
 	w.expectOffloaded(t, "198.51.100.7")
-	w.now = w.now.Add(policy.OffloadSettles - time.Second)
+	w.now = w.now.Add(record.OffloadSettles - time.Second)
 	w.leaderTick(10*gbps, 8*gbps)
 	if got := w.blackholedUpstream(); len(got) > 0 {
 		t.Fatalf("before OffloadSettles has passed: blackholed upstream = %v, want none", got)
@@ -108,8 +109,8 @@ func TestProviderQuotaGoesToLargestAttacks(t *testing.T) {
 	// The provider accepts 4 rules (80 % of 5), and each mitigation has two. M1, M2 and M3 are for
 	// .7, .20 and .40, and leaderTick takes the circuit's load followed by their attack rates.
 	w := offloadWorld(t, providerPeer(5))
-	w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.20/32")))
-	w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.40/32")))
+	w.must(record.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.20/32")))
+	w.must(record.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.40/32")))
 	w.leaderTick(10*gbps, 1*gbps, 5*gbps, 3*gbps)
 	w.expectOffloaded(t, "198.51.100.20", "198.51.100.40")
 	w.leaderTick(10*gbps, 9*gbps, 0, 0)
@@ -127,7 +128,7 @@ func TestOffloadStaysLongerAfterFailedProbe(t *testing.T) {
 	vanishes := func(id string) {
 		r := signal(id, 2, dns, pfxs("198.51.100.7/32"))
 		r.Signal.Kind = attack.SignalEnd
-		w.must(policy.Ended, reason.AttackOver, r)
+		w.must(record.Ended, reason.AttackOver, r)
 	}
 	// The function holds checks that the provider has the rules one second before length has
 	// passed, and no longer has them after it.
@@ -145,7 +146,7 @@ func TestOffloadStaysLongerAfterFailedProbe(t *testing.T) {
 	w.leaderTick(10*gbps, 8*gbps)
 	vanishes("again")
 	holds(time.Hour)
-	w.now = w.now.Add(policy.ProbeTime)
+	w.now = w.now.Add(record.ProbeTime)
 	w.leaderTick(2 * gbps)
 	if m := w.mitigation(1); m.Announced() {
 		t.Errorf("after a quiet probe: M1 = %+v, want it no longer announced", m)
@@ -158,7 +159,7 @@ func TestOffloadStaysLongerAfterFailedProbe(t *testing.T) {
 func TestProviderRulesAreUpdatedWithTheirMitigation(t *testing.T) {
 	w := offloadWorld(t, providerPeer(100))
 	w.leaderTick(10*gbps, 8*gbps)
-	w.must(policy.Mitigated, reason.Mitigated, signal("a", 2, dns, pfxs("198.51.100.7/32", "198.51.100.20/32")))
+	w.must(record.Mitigated, reason.Mitigated, signal("a", 2, dns, pfxs("198.51.100.7/32", "198.51.100.20/32")))
 	w.expectOffloaded(t, "198.51.100.7", "198.51.100.20")
 	// The provider's filter may hide the other target.
 	w.decide(signal("a", 3, dns, pfxs("198.51.100.7/32")))
@@ -259,7 +260,7 @@ func TestInvalidFlowSpecProviderDocumentsAreRefused(t *testing.T) {
 func TestOffloadStaysWhenTheFloodMoves(t *testing.T) {
 	w := offloadWorld(t, providerPeer(100))
 	w.leaderTick(10*gbps, 8*gbps)
-	w.must(policy.Mitigated, reason.Mitigated, signal("a", 2, dns, pfxs("198.51.100.40/32")))
+	w.must(record.Mitigated, reason.Mitigated, signal("a", 2, dns, pfxs("198.51.100.40/32")))
 	w.leaderTick(10*gbps, 0, 8*gbps)
 	w.expectOffloaded(t, "198.51.100.7", "198.51.100.40")
 
@@ -281,7 +282,7 @@ func TestSmallAttackIsNotOffloaded(t *testing.T) {
 	w.expectOffloaded(t)
 	same := signal("a", 1, dns, pfxs("198.51.100.7/32"))
 	same.Signal.Source = "second"
-	w.must(policy.Merged, reason.Merged, same)
+	w.must(record.Merged, reason.Merged, same)
 	w.leaderTick(10*gbps, 0.3*gbps)
 	w.expectOffloaded(t)
 	// A second attack of the same size joins M1.
@@ -309,7 +310,7 @@ func TestOffloadStaysWhenTheVectorChanges(t *testing.T) {
 	w := offloadWorld(t, providerPeer(100))
 	w.leaderTick(10*gbps, 8*gbps)
 	before := w.providerRules()
-	w.must(policy.Mitigated, reason.Mitigated, signal("a", 2, attack.VectorNTPAmplification, pfxs("198.51.100.7/32")))
+	w.must(record.Mitigated, reason.Mitigated, signal("a", 2, attack.VectorNTPAmplification, pfxs("198.51.100.7/32")))
 	for _, rule := range before {
 		if !w.providerHas(rule.String()) {
 			t.Errorf("after the vector changed: the provider lacks %q, want it kept", rule)
@@ -323,7 +324,7 @@ func TestNoOffloadInObserveModeWithoutANewReport(t *testing.T) {
 	w := offloadWorld(t, providerPeer(100))
 	w.decide(&decide.SetModeRequest{Mode: inventory.DetectionObserve, All: true})
 	// This request has a full circuit but no report of the attack. That of leaderTick has both.
-	w.decide(&decide.OffloadRequest{Loads: []policy.LinkLoad{w.transitLoad(10 * gbps)}})
+	w.decide(&decide.OffloadRequest{Loads: []record.LinkLoad{w.transitLoad(10 * gbps)}})
 	w.expectOffloaded(t)
 	w.leaderTick(10*gbps, 8*gbps)
 	w.expectOffloaded(t, "198.51.100.7")

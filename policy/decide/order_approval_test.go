@@ -17,6 +17,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // approvalPolicy returns ladderPolicy in approve mode, so that each start needs approval.
@@ -37,7 +38,7 @@ func approvalWorld(t testing.TB, docs ...inventory.Document) *world {
 }
 
 // as sets the principal of the following requests, and returns w.
-func (w *world) as(by policy.Principal) *world {
+func (w *world) as(by record.Principal) *world {
 	w.by = by
 	return w
 }
@@ -58,14 +59,14 @@ func (w *world) routeCount() int {
 	return n
 }
 
-func approve(id policy.MitigationID) *decide.ApproveRequest {
+func approve(id record.MitigationID) *decide.ApproveRequest {
 	return &decide.ApproveRequest{Mitigation: id}
 }
 
 // expectHistory checks the kinds of the events in a mitigation's history.
-func (w *world) expectHistory(id policy.MitigationID, want ...policy.EventKind) {
+func (w *world) expectHistory(id record.MitigationID, want ...record.EventKind) {
 	w.t.Helper()
-	var got []policy.EventKind
+	var got []record.EventKind
 	for _, ev := range w.mitigation(id).History {
 		got = append(got, ev.What)
 	}
@@ -75,8 +76,8 @@ func (w *world) expectHistory(id policy.MitigationID, want ...policy.EventKind) 
 }
 
 const (
-	detector = policy.Principal("detector/fnm-1")
-	bob      = policy.Principal("approver/bob")
+	detector = record.Principal("detector/fnm-1")
+	bob      = record.Principal("approver/bob")
 )
 
 // TestPendingStartTakesEffectOnlyIfApproved checks each outcome of a start that awaits approval:
@@ -89,14 +90,14 @@ func TestPendingStartTakesEffectOnlyIfApproved(t *testing.T) {
 	// policy's lifetime is 30.
 	start := func(t *testing.T) *world {
 		w := approvalWorld(t).as(detector)
-		d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, host))
+		d := w.must(record.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, host))
 		expectText(t, d.Verdict.Reason, "M1", "policy steps asks for approval", "2 rules")
-		if m := w.mitigation(1); m.Phase != policy.Pending || len(m.Rules) != 2 || w.routeCount() != 0 || w.s.ActiveCount() != 0 || w.s.PendingCount() != 1 {
+		if m := w.mitigation(1); m.Phase != record.Pending || len(m.Rules) != 2 || w.routeCount() != 0 || w.s.ActiveCount() != 0 || w.s.PendingCount() != 1 {
 			t.Fatalf("M1: phase %s with %d rules; %d routes, %d active, %d pending; want Pending with 2; 0, 0, 1", phaseName(m.Phase), len(m.Rules), w.routeCount(), w.s.ActiveCount(), w.s.PendingCount())
 		}
-		w.must(policy.AwaitsApproval, reason.Repetition, signal("a", 1, dns, host))
-		w.must(policy.AwaitsApproval, reason.Repetition, signal("a", 2, dns, host))
-		w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("b", 1, dns, host))
+		w.must(record.AwaitsApproval, reason.Repetition, signal("a", 1, dns, host))
+		w.must(record.AwaitsApproval, reason.Repetition, signal("a", 2, dns, host))
+		w.must(record.AwaitsApproval, reason.AwaitsApproval, signal("b", 1, dns, host))
 		if got := causes(w.mitigation(1)); len(got) != 2 || w.s.PendingCount() != 1 {
 			t.Fatalf("M1 has causes %v, PendingCount() = %d, want 2 causes and 1", got, w.s.PendingCount())
 		}
@@ -104,17 +105,17 @@ func TestPendingStartTakesEffectOnlyIfApproved(t *testing.T) {
 	}
 	t.Run("approved", func(t *testing.T) {
 		w := start(t)
-		w.must(policy.Refused, reason.SecondPerson, approve(1))
+		w.must(record.Refused, reason.SecondPerson, approve(1))
 		w.now = noon().Add(10 * time.Minute)
-		w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
-		m := w.expectPhase(policy.Active, 2)
+		w.as(bob).must(record.Mitigated, reason.Approved, approve(1))
+		m := w.expectPhase(record.Active, 2)
 		if !m.Expires.Equal(w.now.Add(30*time.Minute)) || !m.StepSince.Equal(w.now) || m.ApprovedBy != bob || m.Awaits.Kind != "" {
 			t.Errorf("Expires = %s, StepSince = %s, ApprovedBy = %s, Awaits = %q, want 12:40, 12:10, approver/bob and nothing", m.Expires, m.StepSince, m.ApprovedBy, m.Awaits.Kind)
 		}
-		d := w.must(policy.Refused, reason.ApprovalOver, approve(1))
+		d := w.must(record.Refused, reason.ApprovalOver, approve(1))
 		expectText(t, d.Verdict.Reason, "M1", string(bob))
-		w.as(detector).must(policy.Merged, reason.Repetition, signal("a", 3, dns, host))
-		w.expectHistory(1, policy.EventAsked, policy.EventMerged, policy.EventApproved)
+		w.as(detector).must(record.Merged, reason.Repetition, signal("a", 3, dns, host))
+		w.expectHistory(1, record.EventAsked, record.EventMerged, record.EventApproved)
 	})
 	t.Run("approval times out", func(t *testing.T) {
 		w := start(t)
@@ -123,70 +124,70 @@ func TestPendingStartTakesEffectOnlyIfApproved(t *testing.T) {
 			t.Fatalf("NextDue() = %s, want %s", due, want)
 		}
 		w.now = due
-		w.as(bob).must(policy.Refused, reason.ApprovalOver, approve(1))
-		w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
-		if m := w.mitigation(1); m.End != policy.EndNotApproved || w.s.PendingCount() != 0 {
+		w.as(bob).must(record.Refused, reason.ApprovalOver, approve(1))
+		w.must(record.Ended, reason.Expired, &decide.ExpireRequest{})
+		if m := w.mitigation(1); m.End != record.EndNotApproved || w.s.PendingCount() != 0 {
 			t.Fatalf("End = %s, PendingCount() = %d, want EndNotApproved and 0", m.End, w.s.PendingCount())
 		}
-		w.must(policy.Refused, reason.ApprovalOver, approve(1))
+		w.must(record.Refused, reason.ApprovalOver, approve(1))
 		// A further report requests approval again.
-		w.as(detector).must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 3, dns, host))
+		w.as(detector).must(record.AwaitsApproval, reason.AwaitsApproval, signal("a", 3, dns, host))
 	})
 	t.Run("rejected", func(t *testing.T) {
 		w := start(t)
-		w.as(bob).must(policy.Ended, reason.Rejected, &decide.RejectRequest{Mitigation: 1})
-		if m := w.mitigation(1); m.End != policy.EndRejected || m.EndedBy != bob || m.EndNote != "ticket 4711" {
+		w.as(bob).must(record.Ended, reason.Rejected, &decide.RejectRequest{Mitigation: 1})
+		if m := w.mitigation(1); m.End != record.EndRejected || m.EndedBy != bob || m.EndNote != "ticket 4711" {
 			t.Fatalf("M1 = %+v, want rejected by approver/bob with note \"ticket 4711\"", m)
 		}
-		w.as(detector).must(policy.Observed, reason.NotApproved, signal("a", 3, dns, host))
+		w.as(detector).must(record.Observed, reason.NotApproved, signal("a", 3, dns, host))
 		// Only the new target awaits approval.
-		d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 4, dns, pfxs("198.51.100.7/32", "198.51.100.9/32")))
+		d := w.must(record.AwaitsApproval, reason.AwaitsApproval, signal("a", 4, dns, pfxs("198.51.100.7/32", "198.51.100.9/32")))
 		if diff := cmp.Diff(pfxs("198.51.100.9/32"), d.Mitigations[0].Cut.Pieces, comparePrefixes()); diff != "" {
 			t.Errorf("destinations that await approval (-want +got):\n%s", diff)
 		}
 	})
 	t.Run("the attacks end", func(t *testing.T) {
 		w := start(t)
-		w.must(policy.Ended, reason.AttackOver, end("a", 5))
+		w.must(record.Ended, reason.AttackOver, end("a", 5))
 		if w.s.PendingCount() != 1 {
 			t.Fatalf("after the first of two attacks ended: PendingCount() = %d, want 1", w.s.PendingCount())
 		}
-		d := w.must(policy.Ended, reason.AttackOver, end("b", 5))
+		d := w.must(record.Ended, reason.AttackOver, end("b", 5))
 		expectText(t, d.Verdict.Reason, "M1", "nobody had approved")
-		if m := w.mitigation(1); m.End != policy.EndAttackOver || w.s.PendingCount() != 0 {
+		if m := w.mitigation(1); m.End != record.EndAttackOver || w.s.PendingCount() != 0 {
 			t.Fatalf("End = %s, PendingCount() = %d, want EndAttackOver and 0", m.End, w.s.PendingCount())
 		}
 	})
 	t.Run("withdrawn", func(t *testing.T) {
 		w := start(t)
-		w.as("operator/carol").must(policy.Refused, reason.MitigationPending, &decide.ExtendRequest{ID: 1, Lifetime: time.Hour})
-		w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+		w.as("operator/carol").must(record.Refused, reason.MitigationPending, &decide.ExtendRequest{ID: 1, Lifetime: time.Hour})
+		w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 		if m := w.mitigation(1); !m.NeverAnnounced() || w.s.PendingCount() != 0 {
 			t.Errorf("M1 = %+v, want it never announced and no longer pending", m)
 		}
 	})
 	t.Run("protection grows meanwhile", func(t *testing.T) {
 		w := approvalWorld(t).as(detector)
-		w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, pfxs("198.51.100.8/30")))
-		w.as("admin/root").must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
+		w.must(record.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, pfxs("198.51.100.8/30")))
+		w.as("admin/root").must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
 			&inventory.ProtectedBlock{Name: "new", Kind: inventory.BlockResolver, Prefixes: pfxs("198.51.100.8/31")},
 		}})
 		if diff := cmp.Diff(pfxs("198.51.100.10/31"), w.mitigation(1).Cut.Pieces, comparePrefixes()); diff != "" {
 			t.Fatalf("destinations of the pending mitigation (-want +got):\n%s", diff)
 		}
-		d := w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
+		d := w.as(bob).must(record.Mitigated, reason.Approved, approve(1))
 		expectText(t, d.Verdict.Reason, "recomputed: ", "198.51.100.8/31")
-		w.as("admin/root").must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
+		w.as("admin/root").must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
 			&inventory.ProtectedBlock{Name: "new", Kind: inventory.BlockResolver, Prefixes: pfxs("198.51.100.8/30")},
 		}})
-		w.expectPhase(policy.Over, 0)
+		w.expectPhase(record.Over, 0)
 	})
 	t.Run("limits are checked at the approval", func(t *testing.T) {
 		w := approvalWorld(t, approvalPolicy(), safeguardsWith(func(sg *inventory.Safeguards) { sg.MaxMitigations = 1 })).as(detector)
-		w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, host))
-		w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("b", 1, dns, pfxs("198.51.100.9/32")))
-		w.as(bob).must(policy.Mitigated, reason.Approved, approve(2))
-		w.must(policy.Refused, reason.MitigationLimit, approve(1))
+		w.must(record.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, host))
+		w.must(record.AwaitsApproval, reason.AwaitsApproval, signal("b", 1, dns, pfxs("198.51.100.9/32")))
+		w.as(bob).must(record.Mitigated, reason.Approved, approve(2))
+		w.must(record.Refused, reason.MitigationLimit, approve(1))
 	})
 }
 
@@ -217,29 +218,29 @@ func TestWideningAwaitsApprovalWhileOldRulesStay(t *testing.T) {
 	// approval for the four addresses of the /30.
 	grown := func(t *testing.T) *world {
 		w := approvalWorld(t, ladderPolicy(), few).as(detector)
-		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.8/32")))
-		d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 2, dns, pfxs("198.51.100.8/30")))
+		w.must(record.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.8/32")))
+		d := w.must(record.AwaitsApproval, reason.AwaitsApproval, signal("a", 2, dns, pfxs("198.51.100.8/30")))
 		expectText(t, d.Verdict.Reason, "M2", "M1 stays until then", "4 addresses", "approval_addresses")
-		w.expectPhase(policy.Active, 2)
-		w.must(policy.AwaitsApproval, reason.Repetition, signal("a", 3, dns, pfxs("198.51.100.8/30")))
+		w.expectPhase(record.Active, 2)
+		w.must(record.AwaitsApproval, reason.Repetition, signal("a", 3, dns, pfxs("198.51.100.8/30")))
 		return w
 	}
 	t.Run("approved", func(t *testing.T) {
 		w := grown(t)
-		w.as(bob).must(policy.Mitigated, reason.Approved, approve(2))
-		if one, two := w.mitigation(1), w.mitigation(2); one.End != policy.EndSuperseded || two.Phase != policy.Active || w.routeCount() != 2 {
+		w.as(bob).must(record.Mitigated, reason.Approved, approve(2))
+		if one, two := w.mitigation(1), w.mitigation(2); one.End != record.EndSuperseded || two.Phase != record.Active || w.routeCount() != 2 {
 			t.Errorf("M1.End = %q, M2.Phase = %s, %d routes, want EndSuperseded, Active and 2", one.End, phaseName(two.Phase), w.routeCount())
 		}
-		w.as(detector).must(policy.Merged, reason.Repetition, signal("a", 4, dns, pfxs("198.51.100.8/30")))
-		w.must(policy.Ended, reason.AttackOver, end("a", 5))
+		w.as(detector).must(record.Merged, reason.Repetition, signal("a", 4, dns, pfxs("198.51.100.8/30")))
+		w.must(record.Ended, reason.AttackOver, end("a", 5))
 		if w.routeCount() != 0 || w.s.ActiveCount() != 0 {
 			t.Errorf("after the attack ended: %d routes and %d active mitigations, want 0 and 0", w.routeCount(), w.s.ActiveCount())
 		}
 	})
 	t.Run("rejected", func(t *testing.T) {
 		w := grown(t)
-		w.as(bob).must(policy.Ended, reason.Rejected, &decide.RejectRequest{Mitigation: 2})
-		d := w.as(detector).must(policy.Merged, reason.NotApproved, signal("a", 4, dns, pfxs("198.51.100.8/29")))
+		w.as(bob).must(record.Ended, reason.Rejected, &decide.RejectRequest{Mitigation: 2})
+		d := w.as(detector).must(record.Merged, reason.NotApproved, signal("a", 4, dns, pfxs("198.51.100.8/29")))
 		expectText(t, d.Verdict.Reason, "M2", string(bob), "M1 stays")
 		if w.s.PendingCount() != 0 {
 			t.Errorf("after the rejection: PendingCount() = %d, want 0", w.s.PendingCount())
@@ -247,15 +248,15 @@ func TestWideningAwaitsApprovalWhileOldRulesStay(t *testing.T) {
 	})
 	t.Run("the attack ends", func(t *testing.T) {
 		w := grown(t)
-		w.must(policy.Ended, reason.AttackOver, end("a", 4))
+		w.must(record.Ended, reason.AttackOver, end("a", 4))
 		if w.s.PendingCount() != 0 || w.s.ActiveCount() != 0 {
 			t.Errorf("got %d pending and %d active mitigations, want 0 and 0", w.s.PendingCount(), w.s.ActiveCount())
 		}
 	})
 	t.Run("it grows again", func(t *testing.T) {
 		w := grown(t)
-		w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 4, dns, pfxs("198.51.100.8/29")))
-		if w.mitigation(2).End != policy.EndSuperseded || w.s.PendingCount() != 1 {
+		w.must(record.AwaitsApproval, reason.AwaitsApproval, signal("a", 4, dns, pfxs("198.51.100.8/29")))
+		if w.mitigation(2).End != record.EndSuperseded || w.s.PendingCount() != 1 {
 			t.Errorf("M2.End = %q, PendingCount() = %d, want EndSuperseded and 1", w.mitigation(2).End, w.s.PendingCount())
 		}
 	})
@@ -271,59 +272,59 @@ func TestEscalationStepAwaitsApproval(t *testing.T) {
 	// with the default timeout of 15 minutes. Step counts from 0, and messages count from 1.
 	asked := func(t *testing.T) *world {
 		w := approvalWorld(t, p)
-		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
+		w.must(record.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
 		w.now = noon().Add(2 * time.Minute)
-		d := w.as("member/n1").must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 0.9))
+		d := w.as("member/n1").must(record.Mitigated, reason.Escalated, w.escalateM1(0, 0.9))
 		expectText(t, d.Verdict.Reason, "0 mitigations escalated", "1 awaiting approval")
-		w.must(policy.Observed, reason.NothingToDo, w.escalateM1(0, 0.9))
-		if m := w.mitigation(1); m.Step != 0 || m.Awaits.Kind != policy.AskStep || !m.Awaits.Until.Equal(noon().Add(17*time.Minute)) {
+		w.must(record.Observed, reason.NothingToDo, w.escalateM1(0, 0.9))
+		if m := w.mitigation(1); m.Step != 0 || m.Awaits.Kind != record.AskStep || !m.Awaits.Until.Equal(noon().Add(17*time.Minute)) {
 			t.Fatalf("step = %d, Awaits = %+v, want step 0 and AskStep until 12:17", m.Step, m.Awaits)
 		}
 		return w
 	}
 	t.Run("approved", func(t *testing.T) {
 		w := asked(t)
-		d := w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
+		d := w.as(bob).must(record.Mitigated, reason.Approved, approve(1))
 		expectText(t, d.Verdict.Reason, "step 2 of 3", "discard")
 		if m := w.mitigation(1); m.Step != 1 || m.Action.Kind != attack.Discard || m.Awaits.Kind != "" {
 			t.Errorf("step = %d, action = %s, Awaits = %+v, want step 1, discard and nothing awaited", m.Step, m.Action, m.Awaits)
 		}
-		w.expectHistory(1, policy.EventAsked, policy.EventApproved, policy.EventEscalated)
+		w.expectHistory(1, record.EventAsked, record.EventApproved, record.EventEscalated)
 	})
 	t.Run("approval times out", func(t *testing.T) {
 		w := asked(t)
 		w.now = noon().Add(17 * time.Minute)
-		w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
-		m := w.expectPhase(policy.Active, 2)
+		w.must(record.Ended, reason.Expired, &decide.ExpireRequest{})
+		m := w.expectPhase(record.Active, 2)
 		if m.Awaits.Kind != "" || m.Blocked.Code != reason.NotApproved {
 			t.Fatalf("Awaits = %+v, Blocked = %+v, want nothing awaited and NotApproved", m.Awaits, m.Blocked)
 		}
-		w.must(policy.Observed, reason.NothingToDo, w.escalateM1(0, 0.9))
-		w.as(detector).must(policy.Ended, reason.AttackOver, end("a", 2))
-		w.must(policy.Merged, reason.Revived, signal("b", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
+		w.must(record.Observed, reason.NothingToDo, w.escalateM1(0, 0.9))
+		w.as(detector).must(record.Ended, reason.AttackOver, end("a", 2))
+		w.must(record.Merged, reason.Revived, signal("b", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
 		w.now = w.now.Add(2 * time.Minute)
 		// A new pulse requests approval again.
-		w.as("member/n1").must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 0.9))
+		w.as("member/n1").must(record.Mitigated, reason.Escalated, w.escalateM1(0, 0.9))
 	})
 	t.Run("rejected", func(t *testing.T) {
 		w := asked(t)
-		w.as(bob).must(policy.Ended, reason.Rejected, &decide.RejectRequest{Mitigation: 1})
-		w.must(policy.Observed, reason.NothingToDo, w.escalateM1(0, 0.9))
-		w.expectPhase(policy.Active, 2)
+		w.as(bob).must(record.Ended, reason.Rejected, &decide.RejectRequest{Mitigation: 1})
+		w.must(record.Observed, reason.NothingToDo, w.escalateM1(0, 0.9))
+		w.expectPhase(record.Active, 2)
 	})
 	t.Run("the attack ends", func(t *testing.T) {
 		w := asked(t)
-		w.as(detector).must(policy.Ended, reason.AttackOver, end("a", 2))
-		if m := w.expectPhase(policy.Ending, 2); m.Awaits.Kind != "" {
+		w.as(detector).must(record.Ended, reason.AttackOver, end("a", 2))
+		if m := w.expectPhase(record.Ending, 2); m.Awaits.Kind != "" {
 			t.Errorf("Awaits = %+v, want nothing", m.Awaits)
 		}
 	})
 	t.Run("required by approval_addresses", func(t *testing.T) {
 		q := ladderPolicy()
 		w := approvalWorld(t, q, safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalAddresses = 1 }))
-		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
+		w.must(record.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
 		w.now = noon().Add(2 * time.Minute)
-		w.as("member/n1").must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 0.9))
+		w.as("member/n1").must(record.Mitigated, reason.Escalated, w.escalateM1(0, 0.9))
 		expectText(t, w.mitigation(1).Awaits.Why, "1 addresses × 2 for discard are 2, above 1 (approval_addresses)")
 	})
 }
@@ -336,9 +337,9 @@ func TestDeescalationAwaitsApproval(t *testing.T) {
 	quieted := func(t *testing.T) *world {
 		w := holdDownWorld(t, holdDownPolicy(inventory.RelaxApprove))
 		w.now = noon().Add(2 * time.Minute)
-		w.must(policy.Mitigated, reason.Escalated, w.escalateM1(0, 0.9))
-		w.as(detector).must(policy.Ended, reason.AttackOver, end("a", 2))
-		if m := w.expectPhase(policy.Ending, 2); m.Awaits.Kind != policy.AskRelax || !m.Awaits.Until.Equal(m.EndsAt) {
+		w.must(record.Mitigated, reason.Escalated, w.escalateM1(0, 0.9))
+		w.as(detector).must(record.Ended, reason.AttackOver, end("a", 2))
+		if m := w.expectPhase(record.Ending, 2); m.Awaits.Kind != record.AskRelax || !m.Awaits.Until.Equal(m.EndsAt) {
 			t.Fatalf("Awaits = %+v, want AskRelax until EndsAt (%s)", m.Awaits, m.EndsAt)
 		}
 		return w
@@ -346,8 +347,8 @@ func TestDeescalationAwaitsApproval(t *testing.T) {
 	t.Run("approved", func(t *testing.T) {
 		w := quieted(t)
 		w.now = w.now.Add(time.Minute)
-		w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
-		m := w.expectPhase(policy.Ending, 2)
+		w.as(bob).must(record.Mitigated, reason.Approved, approve(1))
+		m := w.expectPhase(record.Ending, 2)
 		if m.Step != 0 || !m.EndsAt.Equal(w.now.Add(4*time.Minute)) || m.Awaits.Kind != "" {
 			t.Errorf("step = %d, EndsAt = %s, Awaits = %+v, want step 0, 4m after the approval and nothing awaited", m.Step, m.EndsAt, m.Awaits)
 		}
@@ -355,20 +356,20 @@ func TestDeescalationAwaitsApproval(t *testing.T) {
 	t.Run("approval times out", func(t *testing.T) {
 		w := quieted(t)
 		w.now = w.mitigation(1).EndsAt
-		w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
-		m := w.expectPhase(policy.Over, 0)
-		if m.End != policy.EndAttackOver || !strings.Contains(m.EndNote, "de-escalation was not approved (step 1 of 3") {
+		w.must(record.Ended, reason.Expired, &decide.ExpireRequest{})
+		m := w.expectPhase(record.Over, 0)
+		if m.End != record.EndAttackOver || !strings.Contains(m.EndNote, "de-escalation was not approved (step 1 of 3") {
 			t.Errorf("End = %s with note %q, want EndAttackOver with \"de-escalation was not approved (step 1 of 3\"", m.End, m.EndNote)
 		}
 	})
 	t.Run("break-glass is refused", func(t *testing.T) {
 		w := quieted(t)
-		w.as("operator/carol").must(policy.Refused, reason.BreakGlassRefused, &decide.ApproveRequest{Mitigation: 1, BreakGlass: true})
+		w.as("operator/carol").must(record.Refused, reason.BreakGlassRefused, &decide.ApproveRequest{Mitigation: 1, BreakGlass: true})
 	})
 	t.Run("the attack comes back", func(t *testing.T) {
 		w := quieted(t)
-		w.must(policy.Merged, reason.Revived, signal("a", 3, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
-		if m := w.expectPhase(policy.Active, 2); m.Awaits.Kind != "" {
+		w.must(record.Merged, reason.Revived, signal("a", 3, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
+		if m := w.expectPhase(record.Active, 2); m.Awaits.Kind != "" {
 			t.Errorf("Awaits = %+v, want nothing", m.Awaits)
 		}
 	})
@@ -416,29 +417,29 @@ func protectedSourceRequest(t testing.TB) *decide.StartRequest {
 func TestMatchOnProtectedSourceNeedsApproval(t *testing.T) {
 	w := newWorld(t)
 	// The source, 192.0.2.53, lies in the protected block "resolvers".
-	d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, protectedSourceRequest(t))
+	d := w.must(record.AwaitsApproval, reason.AwaitsApproval, protectedSourceRequest(t))
 	expectText(t, d.Verdict.Reason, "192.0.2.53/32", "resolvers", "a person other than operator/alice")
-	d = w.must(policy.AwaitsApproval, reason.AwaitsApproval, protectedSourceRequest(t))
+	d = w.must(record.AwaitsApproval, reason.AwaitsApproval, protectedSourceRequest(t))
 	expectText(t, d.Verdict.Reason, "M1 is an identical request by")
 	hurried := protectedSourceRequest(t)
 	hurried.BreakGlass = true
-	w.must(policy.Refused, reason.SourceProtected, hurried)
-	w.must(policy.Refused, reason.SourceProtected, &decide.ApproveRequest{Mitigation: 1, BreakGlass: true})
-	w.must(policy.Refused, reason.SecondPerson, approve(1))
-	w.as(bob).must(policy.Mitigated, reason.Approved, approve(1))
-	w.expectPhase(policy.Active, 1)
+	w.must(record.Refused, reason.SourceProtected, hurried)
+	w.must(record.Refused, reason.SourceProtected, &decide.ApproveRequest{Mitigation: 1, BreakGlass: true})
+	w.must(record.Refused, reason.SecondPerson, approve(1))
+	w.as(bob).must(record.Mitigated, reason.Approved, approve(1))
+	w.expectPhase(record.Active, 1)
 	// Changing the block without changing the protection of the source leaves the mitigation
 	// active.
-	w.as("admin/root").must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
+	w.as("admin/root").must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
 		&inventory.ProtectedBlock{Name: "resolvers", Kind: inventory.BlockResolver, Prefixes: pfxs("192.0.2.53/32", "2001:db8:100:53::/64", "198.51.100.99/32")},
 	}})
-	w.expectPhase(policy.Active, 1)
+	w.expectPhase(record.Active, 1)
 	// A further block that protects the source anew ends the mitigation.
-	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
+	w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{
 		&inventory.ProtectedBlock{Name: "more", Kind: inventory.BlockResolver, Prefixes: pfxs("192.0.2.52/31")},
 	}})
-	w.expectPhase(policy.Over, 0)
-	w.as(detector).must(policy.Refused, reason.SourceProtected, signal("a", 1, dns, pfxs("198.51.100.7/32"), func(s *attack.Signal) {
+	w.expectPhase(record.Over, 0)
+	w.as(detector).must(record.Refused, reason.SourceProtected, signal("a", 1, dns, pfxs("198.51.100.7/32"), func(s *attack.Signal) {
 		s.SourcePrefixes = pfxs("192.0.2.53/32")
 	}))
 }
@@ -455,62 +456,62 @@ func TestBreakGlassBypassesOnlyApproval(t *testing.T) {
 	}
 	w := newWorld(t, append(baseDocs(), few)...)
 	// M1 awaits approval. The same request with break-glass starts M2 in its place.
-	w.must(policy.AwaitsApproval, reason.AwaitsApproval, wide(false))
+	w.must(record.AwaitsApproval, reason.AwaitsApproval, wide(false))
 	before := w.s
-	d := w.must(policy.Mitigated, reason.BreakGlass, wide(true))
+	d := w.must(record.Mitigated, reason.BreakGlass, wide(true))
 	expectText(t, d.Verdict.Reason, "approval was bypassed", "approval_addresses")
 	until := noon().Add(5 * time.Minute)
 	m := w.mitigation(2)
-	if m.Phase != policy.Active || !m.Expires.Equal(until) || !m.BreakGlassUntil.Equal(until) || w.s.UnapprovedCount() != 1 {
+	if m.Phase != record.Active || !m.Expires.Equal(until) || !m.BreakGlassUntil.Equal(until) || w.s.UnapprovedCount() != 1 {
 		t.Fatalf("M2 = %+v, want it active and counted as unapproved, with Expires and BreakGlassUntil at %s", m, until)
 	}
 	if ms, _ := w.s.PassedSince(before); len(ms) != 1 || ms[0].ID != 2 {
 		t.Errorf("PassedSince() = %v, want only M2", ms)
 	}
-	if w.mitigation(1).End != policy.EndSuperseded {
+	if w.mitigation(1).End != record.EndSuperseded {
 		t.Errorf("pending M1: End = %q, want EndSuperseded", w.mitigation(1).End)
 	}
 	// An extension within the 5 minutes is accepted, and a longer one needs a second person.
-	w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 2, Lifetime: 4 * time.Minute})
-	w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ExtendRequest{ID: 2, Lifetime: time.Hour})
-	w.must(policy.Refused, reason.BreakGlassRefused, &decide.ApproveRequest{Mitigation: 2, BreakGlass: true})
-	w.must(policy.Refused, reason.SecondPerson, approve(2))
+	w.must(record.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 2, Lifetime: 4 * time.Minute})
+	w.must(record.AwaitsApproval, reason.AwaitsApproval, &decide.ExtendRequest{ID: 2, Lifetime: time.Hour})
+	w.must(record.Refused, reason.BreakGlassRefused, &decide.ApproveRequest{Mitigation: 2, BreakGlass: true})
+	w.must(record.Refused, reason.SecondPerson, approve(2))
 	w.now = noon().Add(2 * time.Minute)
-	w.as(bob).must(policy.Mitigated, reason.Approved, approve(2))
+	w.as(bob).must(record.Mitigated, reason.Approved, approve(2))
 	if m := w.mitigation(2); m.BreakGlass() || !m.Expires.Equal(w.now.Add(time.Hour)) || w.s.UnapprovedCount() != 0 {
 		t.Errorf("after the approval: Expires = %s, BreakGlassUntil = %s, want expiry in 1h and no break-glass limit", m.Expires, m.BreakGlassUntil)
 	}
-	w.expectHistory(2, policy.EventBreakGlass, policy.EventTookOver, policy.EventExtended, policy.EventAsked, policy.EventApproved)
+	w.expectHistory(2, record.EventBreakGlass, record.EventTookOver, record.EventExtended, record.EventAsked, record.EventApproved)
 	// Break-glass has no effect on a request that needs no approval, and protected targets stay
 	// refused.
 	small := discard("203.0.112.9/32")
 	small.BreakGlass = true
-	w.must(policy.Mitigated, reason.Started, small)
+	w.must(record.Mitigated, reason.Started, small)
 	if w.mitigation(3).BreakGlass() {
 		t.Error("M3.BreakGlass() = true, want false because it needed no approval")
 	}
 	linked := discard("203.0.113.5/32")
 	linked.BreakGlass = true
-	w.must(policy.Refused, reason.TargetProtected, linked)
+	w.must(record.Refused, reason.TargetProtected, linked)
 }
 
 // TestBreakGlassIsNotRenewed checks that neither a renewal nor a further attack extends a
 // mitigation beyond its break-glass limit.
 func TestBreakGlassIsNotRenewed(t *testing.T) {
 	w := approvalWorld(t).as(detector)
-	w.must(policy.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, pfxs("198.51.100.7/32")))
-	w.as("operator/carol").must(policy.Mitigated, reason.BreakGlass, &decide.ApproveRequest{Mitigation: 1, BreakGlass: true})
+	w.must(record.AwaitsApproval, reason.AwaitsApproval, signal("a", 1, dns, pfxs("198.51.100.7/32")))
+	w.as("operator/carol").must(record.Mitigated, reason.BreakGlass, &decide.ApproveRequest{Mitigation: 1, BreakGlass: true})
 	// The default break_glass_lifetime is 15 minutes.
 	until := noon().Add(15 * time.Minute)
 	w.now = noon().Add(12 * time.Minute)
-	w.as("member/n1").must(policy.Observed, reason.NothingToDo, &decide.RenewRequest{IDs: []policy.MitigationID{1}})
-	w.as(detector).must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.7/32")))
+	w.as("member/n1").must(record.Observed, reason.NothingToDo, &decide.RenewRequest{IDs: []record.MitigationID{1}})
+	w.as(detector).must(record.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.7/32")))
 	if m := w.mitigation(1); !m.Expires.Equal(until) {
 		t.Errorf("M1.Expires = %s, want the break-glass limit %s", m.Expires, until)
 	}
 	w.now = until
-	w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
-	w.expectPhase(policy.Over, 0)
+	w.must(record.Ended, reason.Expired, &decide.ExpireRequest{})
+	w.expectPhase(record.Over, 0)
 }
 
 // TestWithdrawAllAwaitsApproval checks that withdrawing more than approval_withdrawals mitigations
@@ -519,24 +520,24 @@ func TestBreakGlassIsNotRenewed(t *testing.T) {
 func TestWithdrawAllAwaitsApproval(t *testing.T) {
 	w := newWorld(t, append(baseDocs(), safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals = 2 }))...)
 	for i := range 3 {
-		w.must(policy.Mitigated, reason.Started, discard(fmt.Sprintf("198.51.100.%d/32", 10+i)))
+		w.must(record.Mitigated, reason.Started, discard(fmt.Sprintf("198.51.100.%d/32", 10+i)))
 	}
-	w.must(policy.Mitigated, reason.Started, discard("192.0.2.9/32"))
+	w.must(record.Mitigated, reason.Started, discard("192.0.2.9/32"))
 	// The customer solo-c has only M4, which is within the limit. The other three exceed it.
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawAllRequest{Customer: "solo-c"})
-	d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.WithdrawAllRequest{})
+	w.must(record.Ended, reason.Withdrawn, &decide.WithdrawAllRequest{Customer: "solo-c"})
+	d := w.must(record.AwaitsApproval, reason.AwaitsApproval, &decide.WithdrawAllRequest{})
 	expectText(t, d.Verdict.Reason, "A1", "3 active mitigations would end, above the limit of 2 (approval_withdrawals)")
-	if d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.WithdrawAllRequest{}); d.Verdict.Approval != 1 {
+	if d := w.must(record.AwaitsApproval, reason.AwaitsApproval, &decide.WithdrawAllRequest{}); d.Verdict.Approval != 1 {
 		t.Errorf("repeated request awaits approval as A%d, want A1", d.Verdict.Approval)
 	}
 	// M5 starts after the request, so the approval must not end it.
-	w.must(policy.Mitigated, reason.Started, discard("198.51.100.20/32"))
-	w.must(policy.Refused, reason.SecondPerson, &decide.ApproveRequest{Order: 1})
-	w.as(bob).must(policy.Ended, reason.Approved, &decide.ApproveRequest{Order: 1})
-	if w.s.ActiveCount() != 1 || w.mitigation(1).EndedBy != bob || w.mitigation(5).Phase != policy.Active {
+	w.must(record.Mitigated, reason.Started, discard("198.51.100.20/32"))
+	w.must(record.Refused, reason.SecondPerson, &decide.ApproveRequest{Order: 1})
+	w.as(bob).must(record.Ended, reason.Approved, &decide.ApproveRequest{Order: 1})
+	if w.s.ActiveCount() != 1 || w.mitigation(1).EndedBy != bob || w.mitigation(5).Phase != record.Active {
 		t.Errorf("ActiveCount() = %d, M1.EndedBy = %q, want only M5 active and approver/bob", w.s.ActiveCount(), w.mitigation(1).EndedBy)
 	}
-	d = w.must(policy.Refused, reason.ApprovalOver, &decide.ApproveRequest{Order: 1})
+	d = w.must(record.Refused, reason.ApprovalOver, &decide.ApproveRequest{Order: 1})
 	expectText(t, d.Verdict.Reason, "approved by approver/bob")
 }
 
@@ -546,7 +547,7 @@ func TestWithdrawAllAwaitsApproval(t *testing.T) {
 func TestRequesterCannotApproveInAnotherRole(t *testing.T) {
 	docs := append(baseDocs(), safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalAddresses, sg.ApprovalWithdrawals = 2, 1 }))
 	for _, row := range []struct {
-		asks, approves policy.Principal
+		asks, approves record.Principal
 		same           bool
 	}{
 		{"operator/alice", "operator/alice", true},
@@ -562,21 +563,21 @@ func TestRequesterCannotApproveInAnotherRole(t *testing.T) {
 			w := newWorld(t, docs...).as(row.asks)
 			// Two requests await approval: the wide discard M1, and the withdrawal of two
 			// mitigations.
-			w.must(policy.AwaitsApproval, reason.AwaitsApproval, discard("198.51.100.8/30"))
+			w.must(record.AwaitsApproval, reason.AwaitsApproval, discard("198.51.100.8/30"))
 			for _, host := range []string{"198.51.100.20/32", "198.51.100.21/32"} {
-				w.must(policy.Mitigated, reason.Started, discard(host))
+				w.must(record.Mitigated, reason.Started, discard(host))
 			}
-			w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.WithdrawAllRequest{})
+			w.must(record.AwaitsApproval, reason.AwaitsApproval, &decide.WithdrawAllRequest{})
 			w.as(row.approves)
 			if !row.same {
-				w.must(policy.Mitigated, reason.Approved, approve(1))
-				w.must(policy.Ended, reason.Approved, &decide.ApproveRequest{Order: 1})
+				w.must(record.Mitigated, reason.Approved, approve(1))
+				w.must(record.Ended, reason.Approved, &decide.ApproveRequest{Order: 1})
 				return
 			}
 			for _, r := range []*decide.ApproveRequest{approve(1), {Order: 1}} {
-				expectText(t, w.must(policy.Refused, reason.SecondPerson, r).Verdict.Reason, string(row.asks), "a different person with role approver or admin")
+				expectText(t, w.must(record.Refused, reason.SecondPerson, r).Verdict.Reason, string(row.asks), "a different person with role approver or admin")
 			}
-			w.as("approver/bob").must(policy.Mitigated, reason.Approved, approve(1))
+			w.as("approver/bob").must(record.Mitigated, reason.Approved, approve(1))
 		})
 	}
 }
@@ -586,21 +587,21 @@ func TestRequesterCannotApproveInAnotherRole(t *testing.T) {
 func TestPendingRequestLapsesAfterTimeout(t *testing.T) {
 	w := newWorld(t, append(baseDocs(), safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals, sg.ApprovalTimeout = 1, time.Minute }))...)
 	for i := range 2 {
-		w.must(policy.Mitigated, reason.Started, discard(fmt.Sprintf("198.51.100.%d/32", 10+i)))
+		w.must(record.Mitigated, reason.Started, discard(fmt.Sprintf("198.51.100.%d/32", 10+i)))
 	}
-	w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.WithdrawAllRequest{})
+	w.must(record.AwaitsApproval, reason.AwaitsApproval, &decide.WithdrawAllRequest{})
 	due, ok := w.s.NextDue()
 	if want := noon().Add(time.Minute); !ok || !due.Equal(want) {
 		t.Fatalf("NextDue() = %s, want %s", due, want)
 	}
 	w.now = due
-	w.as(bob).must(policy.Refused, reason.ApprovalOver, &decide.ApproveRequest{Order: 1})
-	w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
-	if o, _ := w.s.Order(1); o.Status != policy.OrderLapsed {
+	w.as(bob).must(record.Refused, reason.ApprovalOver, &decide.ApproveRequest{Order: 1})
+	w.must(record.Ended, reason.Expired, &decide.ExpireRequest{})
+	if o, _ := w.s.Order(1); o.Status != record.OrderLapsed {
 		t.Errorf("A1 = %+v, want status OrderLapsed", o)
 	}
 	before := w.s
-	w.as("operator/carol").must(policy.Ended, reason.BreakGlass, &decide.WithdrawAllRequest{BreakGlass: true})
+	w.as("operator/carol").must(record.Ended, reason.BreakGlass, &decide.WithdrawAllRequest{BreakGlass: true})
 	if _, orders := w.s.PassedSince(before); len(orders) != 1 || orders[0].DecidedBy != "operator/carol" || w.s.ActiveCount() != 0 {
 		t.Errorf("after break-glass: PassedSince() = %v, ActiveCount() = %d, want one request decided by operator/carol and 0", orders, w.s.ActiveCount())
 	}
@@ -615,8 +616,8 @@ func TestApplyWithManyRemovalsAwaitsApproval(t *testing.T) {
 	// which the request A1, to reduce them to 4, awaits approval.
 	asked := func(t *testing.T) *world {
 		w := newWorld(t, base...).as("admin/root")
-		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(15)}, AllowRemovals: 5})
-		d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(4)}, AllowRemovals: 11})
+		w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(15)}, AllowRemovals: 5})
+		d := w.must(record.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(4)}, AllowRemovals: 11})
 		expectText(t, d.Verdict.Reason, "A1", "11 removals", "approval_removals")
 		if w.s.LinkCount() != 15 || d.Plan == nil {
 			t.Fatalf("while the apply is pending: LinkCount() = %d, want 15 and a plan in the decision", w.s.LinkCount())
@@ -625,50 +626,50 @@ func TestApplyWithManyRemovalsAwaitsApproval(t *testing.T) {
 	}
 	t.Run("approved", func(t *testing.T) {
 		w := asked(t)
-		w.as("admin/second").must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Order: 1})
+		w.as("admin/second").must(record.Mitigated, reason.Approved, &decide.ApproveRequest{Order: 1})
 		o, _ := w.s.Order(1)
-		if w.s.LinkCount() != 4 || o.Status != policy.OrderApproved || len(o.Documents) != 0 {
+		if w.s.LinkCount() != 4 || o.Status != record.OrderApproved || len(o.Documents) != 0 {
 			t.Errorf("LinkCount() = %d, A1 = %+v, want 4, and A1 approved without stored documents", w.s.LinkCount(), o)
 		}
 	})
 	t.Run("it would remove less", func(t *testing.T) {
 		w := asked(t)
-		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(12)}, AllowRemovals: 3})
-		w.as(bob).must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Order: 1})
+		w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(12)}, AllowRemovals: 3})
+		w.as(bob).must(record.Mitigated, reason.Approved, &decide.ApproveRequest{Order: 1})
 		if w.s.LinkCount() != 4 {
 			t.Errorf("LinkCount() = %d, want 4", w.s.LinkCount())
 		}
 	})
 	t.Run("it would remove more", func(t *testing.T) {
 		w := asked(t)
-		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(20)}})
-		d := w.as(bob).must(policy.Refused, reason.ApprovalChanged, &decide.ApproveRequest{Order: 1})
+		w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(20)}})
+		d := w.as(bob).must(record.Refused, reason.ApprovalChanged, &decide.ApproveRequest{Order: 1})
 		expectText(t, d.Verdict.Reason, "16 links and protected prefixes removed instead of 11")
-		w.must(policy.Ended, reason.Rejected, &decide.RejectRequest{Order: 1})
+		w.must(record.Ended, reason.Rejected, &decide.RejectRequest{Order: 1})
 		if w.s.LinkCount() != 20 {
 			t.Errorf("LinkCount() = %d, want 20", w.s.LinkCount())
 		}
 	})
 	t.Run("break-glass", func(t *testing.T) {
 		w := asked(t)
-		w.must(policy.Mitigated, reason.BreakGlass, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(4)}, AllowRemovals: 11, BreakGlass: true})
+		w.must(record.Mitigated, reason.BreakGlass, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(4)}, AllowRemovals: 11, BreakGlass: true})
 		if w.s.LinkCount() != 4 {
 			t.Errorf("LinkCount() = %d, want 4", w.s.LinkCount())
 		}
 		// Break-glass does not replace the confirmation of the number of removals.
-		w.must(policy.Refused, reason.RemovalsNeedNumber, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(1)}, BreakGlass: true})
+		w.must(record.Refused, reason.RemovalsNeedNumber, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(1)}, BreakGlass: true})
 	})
 }
 
-// TestPendingRequestsAreBounded checks that a further apply is refused once policy.MaxOpenOrders
+// TestPendingRequestsAreBounded checks that a further apply is refused once record.MaxOpenOrders
 // requests await approval.
 func TestPendingRequestsAreBounded(t *testing.T) {
 	base := baseDocsWithout([]string{"uni-a", "lab-b", "solo-c"}, customerWithLinks(100), safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalRemovals = 1 }))
 	w := newWorld(t, base...)
-	for i := range policy.MaxOpenOrders {
-		w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(i)}, AllowRemovals: 100 - i})
+	for i := range record.MaxOpenOrders {
+		w.must(record.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(i)}, AllowRemovals: 100 - i})
 	}
-	w.must(policy.Refused, reason.PendingLimit, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(50)}, AllowRemovals: 50})
+	w.must(record.Refused, reason.PendingLimit, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(50)}, AllowRemovals: 50})
 }
 
 // TestPropertyApprovalInvariantsHold sends random requests from detectors, operators and approvers
@@ -706,9 +707,9 @@ func TestPropertyApprovalInvariantsHold(t *testing.T) {
 
 // randomRequest decides a random request from a random principal.
 func (w *world) randomRequest(r *rand.Rand) {
-	id, a := policy.MitigationID(1+r.IntN(int(w.s.NextID()))), fmt.Sprint("a", r.IntN(5))
+	id, a := record.MitigationID(1+r.IntN(int(w.s.NextID()))), fmt.Sprint("a", r.IntN(5))
 	target := netip.PrefixFrom(netip.AddrFrom4([4]byte{198, 51, 100, byte(8 + 4*r.IntN(3))}), 30+r.IntN(3)).Masked()
-	people := []policy.Principal{"operator/alice", "operator/carol", bob, "admin/root"}
+	people := []record.Principal{"operator/alice", "operator/carol", bob, "admin/root"}
 	w.as(people[r.IntN(len(people))])
 	switch r.IntN(12) {
 	case 0, 1, 2, 3:
@@ -722,11 +723,11 @@ func (w *world) randomRequest(r *rand.Rand) {
 	case 8:
 		w.decide(&decide.RejectRequest{Mitigation: id})
 	case 9:
-		w.as("member/n1").decide(&decide.EscalateRequest{Reports: []policy.AttackReport{{ID: id, At: w.now, Confidence: 0.9}}})
+		w.as("member/n1").decide(&decide.EscalateRequest{Reports: []record.AttackReport{{ID: id, At: w.now, Confidence: 0.9}}})
 	case 10:
 		w.decide(&decide.WithdrawAllRequest{BreakGlass: r.IntN(5) == 0})
 	case 11:
-		w.decide(&decide.ApproveRequest{Order: policy.ApprovalID(1 + r.IntN(3)), BreakGlass: r.IntN(4) == 0})
+		w.decide(&decide.ApproveRequest{Order: record.ApprovalID(1 + r.IntN(3)), BreakGlass: r.IntN(4) == 0})
 		w.decide(&decide.ExtendRequest{ID: id, Lifetime: time.Duration(1+r.IntN(60)) * time.Minute})
 	}
 }
@@ -735,7 +736,7 @@ func (w *world) randomRequest(r *rand.Rand) {
 // that break-glass limits hold, and that no detector or node has approved anything.
 func (w *world) checkApprovals(seed uint64) {
 	w.t.Helper()
-	owners := map[policy.MitigationID]bool{}
+	owners := map[record.MitigationID]bool{}
 	for _, route := range w.s.Routes() {
 		for _, id := range route.Owners {
 			owners[id] = true
@@ -745,11 +746,11 @@ func (w *world) checkApprovals(seed uint64) {
 		switch {
 		case owners[m.ID] != m.Announced() && len(m.Rules) > 0:
 			w.t.Fatalf("seed %d: M%d in phase %s: owns a route = %t, want true exactly if it is announced", seed, m.ID, phaseName(m.Phase), owners[m.ID])
-		case m.Phase == policy.Pending && (m.Awaits.Kind != policy.AskStart || m.Awaits.Until.After(w.now.Add(3*time.Minute)) || !m.Expires.Equal(m.Awaits.Until)):
+		case m.Phase == record.Pending && (m.Awaits.Kind != record.AskStart || m.Awaits.Until.After(w.now.Add(3*time.Minute)) || !m.Expires.Equal(m.Awaits.Until)):
 			w.t.Fatalf("seed %d: pending M%d has Awaits = %+v, want AskStart with a deadline within 3m that equals Expires", seed, m.ID, m.Awaits)
-		case m.BreakGlass() && m.Phase != policy.Over && m.Expires.After(m.BreakGlassUntil):
+		case m.BreakGlass() && m.Phase != record.Over && m.Expires.After(m.BreakGlassUntil):
 			w.t.Fatalf("seed %d: unapproved M%d expires at %s, want at most %s", seed, m.ID, m.Expires, m.BreakGlassUntil)
-		case m.ApprovedBy != "" && slices.Contains([]policy.Principal{detector, "member/n1"}, m.ApprovedBy):
+		case m.ApprovedBy != "" && slices.Contains([]record.Principal{detector, "member/n1"}, m.ApprovedBy):
 			w.t.Fatalf("seed %d: M%d was approved by %s, want a person", seed, m.ID, m.ApprovedBy)
 		}
 	}

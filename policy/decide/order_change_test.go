@@ -9,11 +9,11 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 func rate(bytes flowspec.BytesPerSecond) attack.Action {
@@ -32,18 +32,18 @@ func TestChangeReplacesMitigation(t *testing.T) {
 		name   string
 		first  decide.Request
 		change decide.ChangeRequest
-		end    policy.EndCause
+		end    record.EndCause
 		rules  []string
 	}{
-		{"softer", discard(host), decide.ChangeRequest{Action: rate(1e6)}, policy.EndSuperseded, []string{"dst 198.51.100.7/32 => rate 8Mbps"}},
-		{"stricter", limit(1e6, host), decide.ChangeRequest{Action: attack.Action{Kind: attack.Discard}}, policy.EndSuperseded, []string{"dst 198.51.100.7/32 => discard"}},
-		{"other targets", discard(host), decide.ChangeRequest{Targets: pfxs("198.51.100.6/31")}, policy.EndSuperseded, []string{"dst 198.51.100.6/31 => discard"}},
-		{"another match", discard(host), decide.ChangeRequest{Match: &web}, policy.EndSuperseded, []string{"dst 198.51.100.7/32 proto tcp dport 80 => discard"}},
-		{"as the policy for a vector", discard(host), decide.ChangeRequest{Vector: attack.VectorUDPFlood}, policy.EndSuperseded, []string{"dst 198.51.100.7/32 proto udp => rate 8Mbps"}},
+		{"softer", discard(host), decide.ChangeRequest{Action: rate(1e6)}, record.EndSuperseded, []string{"dst 198.51.100.7/32 => rate 8Mbps"}},
+		{"stricter", limit(1e6, host), decide.ChangeRequest{Action: attack.Action{Kind: attack.Discard}}, record.EndSuperseded, []string{"dst 198.51.100.7/32 => discard"}},
+		{"other targets", discard(host), decide.ChangeRequest{Targets: pfxs("198.51.100.6/31")}, record.EndSuperseded, []string{"dst 198.51.100.6/31 => discard"}},
+		{"another match", discard(host), decide.ChangeRequest{Match: &web}, record.EndSuperseded, []string{"dst 198.51.100.7/32 proto tcp dport 80 => discard"}},
+		{"as the policy for a vector", discard(host), decide.ChangeRequest{Vector: attack.VectorUDPFlood}, record.EndSuperseded, []string{"dst 198.51.100.7/32 proto udp => rate 8Mbps"}},
 		{
 			"of a policy", dns,
 			decide.ChangeRequest{Action: rate(2e6)},
-			policy.EndWithdrawn,
+			record.EndWithdrawn,
 			[]string{"dst 198.51.100.7/32 proto udp sport 53 => rate 8Mbps", "dst 198.51.100.7/32 proto udp frag any:is-fragment => rate 8Mbps"},
 		},
 	} {
@@ -53,15 +53,15 @@ func TestChangeReplacesMitigation(t *testing.T) {
 			before := w.mitigation(1)
 			w.now = w.now.Add(time.Minute)
 			c.change.ID = 1
-			d := w.must(policy.Mitigated, reason.Started, &c.change)
+			d := w.must(record.Mitigated, reason.Started, &c.change)
 			expectText(t, d.Verdict.Reason, "replaces M1")
 			old, now := w.mitigation(1), w.mitigation(2)
-			if old.Phase != policy.Over || old.End != c.end || now.Phase != policy.Active || old.Changed != now.Changed {
+			if old.Phase != record.Over || old.End != c.end || now.Phase != record.Active || old.Changed != now.Changed {
 				t.Errorf("M1: phase %s (%s) at index %d, M2: phase %s at index %d, want Over (%s) and Active at the same index", phaseName(old.Phase), old.End, old.Changed, phaseName(now.Phase), now.Changed, c.end)
 			}
 			expectEqual(t, "rules", c.rules, ruleStrings(now.Rules))
 			want := before.Expires
-			if before.Origin == policy.FromPolicy {
+			if before.Origin == record.FromPolicy {
 				// It gets a full lifetime, because reports no longer renew it.
 				want = w.now.Add(before.Lifetime)
 			}
@@ -72,7 +72,7 @@ func TestChangeReplacesMitigation(t *testing.T) {
 				// The operator now owns the mitigation, so reports start nothing.
 				again := *dns
 				again.Signal.Seq = 2
-				w.must(policy.Observed, reason.StaysWithdrawn, &again)
+				w.must(record.Observed, reason.StaysWithdrawn, &again)
 			}
 		})
 	}
@@ -86,17 +86,17 @@ func TestRefusedOrTrivialChangeKeepsMitigation(t *testing.T) {
 		name   string
 		first  []decide.Request
 		change decide.ChangeRequest
-		kind   policy.VerdictKind
+		kind   record.VerdictKind
 		code   reason.Code
 		text   string
 	}{
-		{"empty request", nil, decide.ChangeRequest{}, policy.Refused, reason.Malformed, "the request changes nothing"},
-		{"nothing is changed", nil, decide.ChangeRequest{Action: attack.Action{Kind: attack.Discard}}, policy.Merged, reason.AlreadyActive, "M1 already does exactly this"},
-		{"the lifetime alone", nil, decide.ChangeRequest{Lifetime: 2 * time.Hour}, policy.Mitigated, reason.Extended, "M1 now ends in 2h"},
-		{"the other family", nil, decide.ChangeRequest{Targets: v6}, policy.Refused, reason.Malformed, "the match of M1 is IPv4, but the targets are IPv6"},
-		{"a link", nil, decide.ChangeRequest{Targets: pfxs("203.0.113.5/32")}, policy.Refused, reason.TargetProtected, "never acted on"},
-		{"an ended mitigation", []decide.Request{&decide.WithdrawRequest{ID: 1}}, decide.ChangeRequest{Action: rate(1e6)}, policy.Refused, reason.MitigationOver, "M1 ended at"},
-		{"inside a stronger one", []decide.Request{discard("198.51.100.0/28")}, decide.ChangeRequest{Action: rate(1e6)}, policy.Mitigated, reason.Started, "M3"},
+		{"empty request", nil, decide.ChangeRequest{}, record.Refused, reason.Malformed, "the request changes nothing"},
+		{"nothing is changed", nil, decide.ChangeRequest{Action: attack.Action{Kind: attack.Discard}}, record.Merged, reason.AlreadyActive, "M1 already does exactly this"},
+		{"the lifetime alone", nil, decide.ChangeRequest{Lifetime: 2 * time.Hour}, record.Mitigated, reason.Extended, "M1 now ends in 2h"},
+		{"the other family", nil, decide.ChangeRequest{Targets: v6}, record.Refused, reason.Malformed, "the match of M1 is IPv4, but the targets are IPv6"},
+		{"a link", nil, decide.ChangeRequest{Targets: pfxs("203.0.113.5/32")}, record.Refused, reason.TargetProtected, "never acted on"},
+		{"an ended mitigation", []decide.Request{&decide.WithdrawRequest{ID: 1}}, decide.ChangeRequest{Action: rate(1e6)}, record.Refused, reason.MitigationOver, "M1 ended at"},
+		{"inside a stronger one", []decide.Request{discard("198.51.100.0/28")}, decide.ChangeRequest{Action: rate(1e6)}, record.Mitigated, reason.Started, "M3"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w := newWorld(t)
@@ -115,43 +115,43 @@ func TestRefusedOrTrivialChangeKeepsMitigation(t *testing.T) {
 func TestChangeKeepsOldRulesUntilItTakesEffect(t *testing.T) {
 	t.Run("approval", func(t *testing.T) {
 		w := newWorld(t, edgeDocs(1000)...)
-		w.must(policy.Mitigated, reason.Started, discard("203.0.113.0/24"))
+		w.must(record.Mitigated, reason.Started, discard("203.0.113.0/24"))
 		sg := inventory.DefaultSafeguards()
 		sg.ApprovalAddresses = 16
-		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{sg}})
+		w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{sg}})
 		// Two different changes of M1 await approval, as M2 and M3. Only one can take effect.
-		for _, id := range []policy.MitigationID{2, 3} {
-			w.as("operator/alice").must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ChangeRequest{ID: 1, Action: rate(flowspec.BytesPerSecond(id) * 1e6)})
-			if m := w.mitigation(id); w.mitigation(1).Phase != policy.Active || m.Phase != policy.Pending || m.Replaces != 1 {
+		for _, id := range []record.MitigationID{2, 3} {
+			w.as("operator/alice").must(record.AwaitsApproval, reason.AwaitsApproval, &decide.ChangeRequest{ID: 1, Action: rate(flowspec.BytesPerSecond(id) * 1e6)})
+			if m := w.mitigation(id); w.mitigation(1).Phase != record.Active || m.Phase != record.Pending || m.Replaces != 1 {
 				t.Fatalf("M1.Phase = %s, M%d: phase %s and replaces M%d, want Active, Pending and M1", phaseName(w.mitigation(1).Phase), id, phaseName(m.Phase), m.Replaces)
 			}
 		}
-		w.as("approver/bob").must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 2})
-		if m := w.mitigation(2); w.mitigation(1).Phase != policy.Over || m.Phase != policy.Active || m.Replaces != 0 {
+		w.as("approver/bob").must(record.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 2})
+		if m := w.mitigation(2); w.mitigation(1).Phase != record.Over || m.Phase != record.Active || m.Replaces != 0 {
 			t.Errorf("after the approval: M1.Phase = %s, M2.Phase = %s, want Over and Active, with Replaces cleared", phaseName(w.mitigation(1).Phase), phaseName(m.Phase))
 		}
-		d := w.must(policy.Refused, reason.ApprovalChanged, &decide.ApproveRequest{Mitigation: 3})
+		d := w.must(record.Refused, reason.ApprovalChanged, &decide.ApproveRequest{Mitigation: 3})
 		expectText(t, d.Verdict.Reason, "cannot start M3: it would replace M1, which has ended")
 	})
 	t.Run("canary", func(t *testing.T) {
 		w := newWorld(t)
-		w.must(policy.Mitigated, reason.Started, discard("192.0.2.7/32"))
+		w.must(record.Mitigated, reason.Started, discard("192.0.2.7/32"))
 		long := match(t, "ipv4 len 1000-1500")
-		w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Match: &long})
+		w.must(record.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Match: &long})
 		m := w.mitigation(2)
-		if m.Canary.Router == "" || w.mitigation(1).Phase != policy.Active {
+		if m.Canary.Router == "" || w.mitigation(1).Phase != record.Active {
 			t.Fatalf("M2's canary = %q, M1.Phase = %s, want a canary and Active", m.Canary.Router, phaseName(w.mitigation(1).Phase))
 		}
-		w.must(policy.Mitigated, reason.CanaryAccepted, &decide.CanaryRequest{ID: 2, Router: m.Canary.Router, Accepted: true})
-		if w.mitigation(1).Phase != policy.Over || w.mitigation(2).Phase != policy.Active {
+		w.must(record.Mitigated, reason.CanaryAccepted, &decide.CanaryRequest{ID: 2, Router: m.Canary.Router, Accepted: true})
+		if w.mitigation(1).Phase != record.Over || w.mitigation(2).Phase != record.Active {
 			t.Errorf("after acceptance: M1.Phase = %s, M2.Phase = %s, want Over and Active", phaseName(w.mitigation(1).Phase), phaseName(w.mitigation(2).Phase))
 		}
 	})
 	t.Run("a full quota", func(t *testing.T) { // solo-c may have two mitigations
 		w := newWorld(t)
-		w.must(policy.Mitigated, reason.Started, discard("192.0.2.7/32"))
-		w.must(policy.Mitigated, reason.Started, discard("192.0.2.9/32"))
-		w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Action: rate(1e6)})
+		w.must(record.Mitigated, reason.Started, discard("192.0.2.7/32"))
+		w.must(record.Mitigated, reason.Started, discard("192.0.2.9/32"))
+		w.must(record.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Action: rate(1e6)})
 	})
 }
 
@@ -172,17 +172,17 @@ func TestApprovedChangeInheritsCurrentExpiry(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w := newWorld(t, edgeDocs(1000)...)
-			w.must(policy.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("203.0.113.0/24"), Action: rate(1e6), Lifetime: time.Hour})
+			w.must(record.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("203.0.113.0/24"), Action: rate(1e6), Lifetime: time.Hour})
 			sg := inventory.DefaultSafeguards()
 			// 256 addresses may be rate-limited without approval, but not discarded.
 			sg.ApprovalAddresses = 300
-			w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{sg}})
-			w.as("operator/alice").must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ChangeRequest{ID: 1, Action: attack.Action{Kind: attack.Discard}, Lifetime: c.change})
+			w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{sg}})
+			w.as("operator/alice").must(record.AwaitsApproval, reason.AwaitsApproval, &decide.ChangeRequest{ID: 1, Action: attack.Action{Kind: attack.Discard}, Lifetime: c.change})
 			if c.then != nil {
-				w.must(policy.Mitigated, reason.Extended, c.then)
+				w.must(record.Mitigated, reason.Extended, c.then)
 			}
 			w.now = w.now.Add(10 * time.Minute)
-			w.as("approver/bob").must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 2})
+			w.as("approver/bob").must(record.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 2})
 			if m := w.mitigation(2); !m.Expires.Equal(w.now.Add(c.ends)) {
 				t.Errorf("M2 ends in %s, want %s", m.Expires.Sub(w.now), c.ends)
 			}
@@ -234,9 +234,9 @@ func TestChangeReusesCapacityOfReplacedRules(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w := finalizedWorld(t, baseDocsWithout(nil, c.docs...)...)
-			w.must(policy.Mitigated, reason.Started, discard(hosts...))
+			w.must(record.Mitigated, reason.Started, discard(hosts...))
 			for _, r := range c.first {
-				w.must(policy.Mitigated, reason.Started, r)
+				w.must(record.Mitigated, reason.Started, r)
 			}
 			c.change.ID = max(c.change.ID, 1)
 			if d := w.decide(&c.change); d.Verdict.Reason.Code != c.code {
@@ -251,7 +251,7 @@ func TestChangeReusesCapacityOfReplacedRules(t *testing.T) {
 func TestChangeOfActionSkipsCanary(t *testing.T) {
 	long := match(t, "ipv4 len 1000-1500")
 	w := finalizedWorld(t)
-	w.must(policy.Mitigated, reason.Started, discard("198.51.100.1/32"))
+	w.must(record.Mitigated, reason.Started, discard("198.51.100.1/32"))
 	// Each change applies to the mitigation that the previous one started. The field tried reports
 	// whether a trial is expected.
 	for _, c := range []struct {
@@ -262,7 +262,7 @@ func TestChangeOfActionSkipsCanary(t *testing.T) {
 		{decide.ChangeRequest{ID: 2, Action: rate(1e6)}, false},
 		{decide.ChangeRequest{ID: 3, Match: &long, Targets: pfxs("198.51.100.3/32")}, true},
 	} {
-		d := w.must(policy.Mitigated, reason.Started, &c.change)
+		d := w.must(record.Mitigated, reason.Started, &c.change)
 		if m := d.Mitigations[0]; (m.Canary.Router != "") != c.tried {
 			t.Errorf("M%d: canary = %q, want a trial = %t", m.ID, m.Canary.Router, c.tried)
 		}
@@ -279,24 +279,24 @@ func TestObsoleteReplacementIsNotPromotedFromCanary(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		then   decide.Request
-		kind   policy.VerdictKind
+		kind   record.VerdictKind
 		code   reason.Code
-		active []policy.MitigationID // after the request and the canary's acceptance of M2
+		active []record.MitigationID // after the request and the canary's acceptance of M2
 	}{
-		{"withdrawn", &decide.WithdrawRequest{ID: 1}, policy.Ended, reason.Withdrawn, nil},
-		{"again", &decide.ChangeRequest{ID: 1, Match: &long}, policy.Merged, reason.AlreadyActive, []policy.MitigationID{2}},
-		{"again, at once", &decide.ChangeRequest{ID: 1, Match: &long, AtOnce: "now"}, policy.Mitigated, reason.Started, []policy.MitigationID{2}},
-		{"a different change", &decide.ChangeRequest{ID: 1, Match: &short}, policy.Mitigated, reason.Started, []policy.MitigationID{1, 3}},
-		{"a different change without a trial", &decide.ChangeRequest{ID: 1, Action: rate(1e6)}, policy.Mitigated, reason.Started, []policy.MitigationID{3}},
+		{"withdrawn", &decide.WithdrawRequest{ID: 1}, record.Ended, reason.Withdrawn, nil},
+		{"again", &decide.ChangeRequest{ID: 1, Match: &long}, record.Merged, reason.AlreadyActive, []record.MitigationID{2}},
+		{"again, at once", &decide.ChangeRequest{ID: 1, Match: &long, AtOnce: "now"}, record.Mitigated, reason.Started, []record.MitigationID{2}},
+		{"a different change", &decide.ChangeRequest{ID: 1, Match: &short}, record.Mitigated, reason.Started, []record.MitigationID{1, 3}},
+		{"a different change without a trial", &decide.ChangeRequest{ID: 1, Action: rate(1e6)}, record.Mitigated, reason.Started, []record.MitigationID{3}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w := newWorld(t)
-			w.must(policy.Mitigated, reason.Started, discard("198.51.100.7/32"))
-			w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Match: &long})
+			w.must(record.Mitigated, reason.Started, discard("198.51.100.7/32"))
+			w.must(record.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Match: &long})
 			accepted.Router = w.mitigation(2).Canary.Router
 			w.must(c.kind, c.code, c.then)
 			w.decide(accepted)
-			var active []policy.MitigationID
+			var active []record.MitigationID
 			for m := range w.s.Active() {
 				active = append(active, m.ID)
 			}
@@ -308,12 +308,12 @@ func TestObsoleteReplacementIsNotPromotedFromCanary(t *testing.T) {
 	}
 	t.Run("the original has expired", func(t *testing.T) {
 		w := newWorld(t)
-		w.must(policy.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("198.51.100.7/32"), Action: attack.Action{Kind: attack.Discard}, Lifetime: time.Minute})
-		w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Match: &long, Lifetime: time.Hour})
+		w.must(record.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("198.51.100.7/32"), Action: attack.Action{Kind: attack.Discard}, Lifetime: time.Minute})
+		w.must(record.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Match: &long, Lifetime: time.Hour})
 		w.now = w.now.Add(2 * time.Minute)
 		w.decide(&decide.ExpireRequest{})
 		accepted.Router = w.mitigation(2).Canary.Router
-		w.must(policy.Ended, reason.Withdrawn, accepted)
+		w.must(record.Ended, reason.Withdrawn, accepted)
 	})
 }
 
@@ -321,12 +321,12 @@ func TestObsoleteReplacementIsNotPromotedFromCanary(t *testing.T) {
 // refers to the same pending mitigation instead of creating a second one.
 func TestRepeatedChangeCreatesOnePendingMitigation(t *testing.T) {
 	w := newWorld(t)
-	w.must(policy.Mitigated, reason.Started, discard("203.0.113.0/24"))
+	w.must(record.Mitigated, reason.Started, discard("203.0.113.0/24"))
 	sg := inventory.DefaultSafeguards()
 	sg.ApprovalAddresses = 16
-	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{sg}})
+	w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{sg}})
 	for range 2 {
-		if d := w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ChangeRequest{ID: 1, Action: rate(1e6)}); d.Verdict.Mitigation != 2 {
+		if d := w.must(record.AwaitsApproval, reason.AwaitsApproval, &decide.ChangeRequest{ID: 1, Action: rate(1e6)}); d.Verdict.Mitigation != 2 {
 			t.Errorf("verdict names M%d, want M2 both times", d.Verdict.Mitigation)
 		}
 	}
@@ -337,13 +337,13 @@ func TestRepeatedChangeCreatesOnePendingMitigation(t *testing.T) {
 func TestChangeDoesNotSilentlyDropProtection(t *testing.T) {
 	w := newWorld(t)
 	w.decide(signal("a", 1, dns, pfxs("198.51.100.7/32", "198.51.100.9/32")))
-	d := w.must(policy.Refused, reason.Malformed, &decide.ChangeRequest{ID: 1, Targets: pfxs("198.51.100.7/32")})
+	d := w.must(record.Refused, reason.Malformed, &decide.ChangeRequest{ID: 1, Targets: pfxs("198.51.100.7/32")})
 	expectText(t, d.Verdict.Reason, "M1 also mitigates reported attacks on 198.51.100.9")
 	// The rule of M2 is quarantined at edge-1, and the change gives M1 that same rule.
 	web, refused := match(t, "ipv4 proto tcp dport 80"), match(t, "ipv4 dst 198.51.100.7/32 proto tcp dport 80")
-	w.must(policy.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("198.51.100.7/32"), Match: web, Action: attack.Action{Kind: attack.Discard}})
-	w.must(policy.Mitigated, reason.RuleQuarantined, &decide.QuarantineRuleRequest{Router: "edge-1", Key: refused.Key(), Said: "code 3(update message error)"})
-	d = w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Match: &web})
+	w.must(record.Mitigated, reason.Started, &decide.StartRequest{Targets: pfxs("198.51.100.7/32"), Match: web, Action: attack.Action{Kind: attack.Discard}})
+	w.must(record.Mitigated, reason.RuleQuarantined, &decide.QuarantineRuleRequest{Router: "edge-1", Key: refused.Key(), Said: "code 3(update message error)"})
+	d = w.must(record.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Match: &web})
 	if notes := strings.Join(w.mitigation(d.Verdict.Mitigation).Notes, "\n"); !strings.Contains(notes, "at edge-1, which does not take these rules") {
 		t.Errorf("notes = %q, want substring \"at edge-1, which does not take these rules\"", notes)
 	}
@@ -354,8 +354,8 @@ func TestChangeDoesNotSilentlyDropProtection(t *testing.T) {
 func TestReportAfterChangeStartsNoMitigation(t *testing.T) {
 	w := newWorld(t)
 	w.decide(signal("a", 1, dns, pfxs("198.51.100.7/32")))
-	w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Action: rate(1e6)})
-	d := w.must(policy.Observed, reason.StaysWithdrawn, signal("a", 2, dns, pfxs("198.51.100.7/32")))
+	w.must(record.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Action: rate(1e6)})
+	d := w.must(record.Observed, reason.StaysWithdrawn, signal("a", 2, dns, pfxs("198.51.100.7/32")))
 	expectText(t, d.Verdict.Reason, "M2 takes its place")
 }
 
@@ -363,20 +363,20 @@ func TestReportAfterChangeStartsNoMitigation(t *testing.T) {
 // and that invalid values are refused.
 func TestExtendByAddsToCurrentExpiry(t *testing.T) {
 	w := newWorld(t)
-	w.must(policy.Mitigated, reason.Started, discard("198.51.100.7/32"))
+	w.must(record.Mitigated, reason.Started, discard("198.51.100.7/32"))
 	before := w.mitigation(1).Expires
 	w.now = w.now.Add(time.Minute)
-	w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 1, By: 30 * time.Minute})
+	w.must(record.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 1, By: 30 * time.Minute})
 	if got, want := w.mitigation(1).Expires, before.Add(30*time.Minute); !got.Equal(want) {
 		t.Errorf("Expires = %s, want %s", got, want)
 	}
 	// A short extension just before the expiry does not shorten the recorded lifetime.
 	full := w.mitigation(1).Lifetime
 	w.now = w.mitigation(1).Expires.Add(-time.Minute)
-	if w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 1, By: time.Minute}); w.mitigation(1).Lifetime != full {
+	if w.must(record.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 1, By: time.Minute}); w.mitigation(1).Lifetime != full {
 		t.Errorf("Lifetime = %s, want it unchanged at %s", w.mitigation(1).Lifetime, full)
 	}
-	w.must(policy.Refused, reason.Malformed, &decide.ExtendRequest{ID: 1, By: time.Minute, Lifetime: time.Hour})
-	w.must(policy.Refused, reason.Malformed, &decide.ExtendRequest{ID: 1, By: -time.Minute})
-	w.must(policy.Refused, reason.LifetimeTooLong, &decide.ExtendRequest{ID: 1, By: 1000 * time.Hour})
+	w.must(record.Refused, reason.Malformed, &decide.ExtendRequest{ID: 1, By: time.Minute, Lifetime: time.Hour})
+	w.must(record.Refused, reason.Malformed, &decide.ExtendRequest{ID: 1, By: -time.Minute})
+	w.must(record.Refused, reason.LifetimeTooLong, &decide.ExtendRequest{ID: 1, By: 1000 * time.Hour})
 }

@@ -7,11 +7,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // selfServiceDocs returns baseDocs with the given self-service permissions for every customer.
@@ -29,7 +29,7 @@ func selfServiceDocs(what ...inventory.SelfService) []inventory.Document {
 // with the role customer, and returns the customer's ID only if the principal is well-formed.
 func TestPrincipalScopeIdentifiesCustomerUsers(t *testing.T) {
 	for _, row := range []struct {
-		by     policy.Principal
+		by     record.Principal
 		id     inventory.CustomerID
 		scoped bool
 	}{
@@ -62,7 +62,7 @@ func TestSelfServiceSettingRestrictsCustomerRequests(t *testing.T) {
 		docs    []inventory.Document
 		first   []decide.Request // earlier requests by an operator
 		mine    []decide.Request // earlier requests by the customer
-		by      policy.Principal
+		by      record.Principal
 		req     decide.Request
 		refused reason.Code // empty if the request is permitted
 		text    string
@@ -104,7 +104,7 @@ func TestSelfServiceSettingRestrictsCustomerRequests(t *testing.T) {
 			}
 			w.by = "customer/solo-c/bob"
 			for _, r := range row.mine {
-				if d := w.decide(r); d.Verdict.Kind == policy.Refused {
+				if d := w.decide(r); d.Verdict.Kind == record.Refused {
 					t.Fatalf("earlier %T: verdict = %+v, want no refusal", r, d.Verdict)
 				}
 			}
@@ -112,7 +112,7 @@ func TestSelfServiceSettingRestrictsCustomerRequests(t *testing.T) {
 				w.by = row.by
 			}
 			d := w.decide(row.req)
-			if got := d.Verdict.Reason.Code; (d.Verdict.Kind == policy.Refused) != (row.refused != "") || row.refused != "" && got != row.refused {
+			if got := d.Verdict.Reason.Code; (d.Verdict.Kind == record.Refused) != (row.refused != "") || row.refused != "" && got != row.refused {
 				t.Errorf("verdict = %s %s %q, want refusal code %q (if that is empty, no refusal)", verdictName(d.Verdict.Kind), got, d.Verdict.Reason.Text, row.refused)
 			}
 			if !strings.Contains(d.Verdict.Reason.Text, row.text) {
@@ -174,41 +174,41 @@ func TestSelfServiceRequestsAreSubjectToLimits(t *testing.T) {
 		w := newWorld(t, docs(func(d *inventory.Safeguards) { d.MaxMitigations = 10 })...)
 		w.by = "customer/solo-c/bob"
 		for i := range 4 {
-			w.must(policy.Mitigated, reason.Started, host(i))
+			w.must(record.Mitigated, reason.Started, host(i))
 		}
-		d := w.must(policy.Refused, reason.SourceShare, host(4))
+		d := w.must(record.Refused, reason.SourceShare, host(4))
 		expectText(t, d.Verdict.Reason, "customer/solo-c started 4 active mitigations", "may have 4", "50 %")
 		w.by = "operator/alice"
-		w.must(policy.Mitigated, reason.Started, host(4))
+		w.must(record.Mitigated, reason.Started, host(4))
 	})
 	t.Run("start rate", func(t *testing.T) {
 		w := newWorld(t, docs(func(d *inventory.Safeguards) { d.MaxStartsPerMinute, d.MaxStartsPerMinutePerSource = 3, 0 })...)
 		w.by = "customer/solo-c/bob"
 		for i := range decide.MaxCustomerStarts {
-			w.must(policy.Mitigated, reason.Started, host(i))
-			w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: policy.MitigationID(i + 1)})
+			w.must(record.Mitigated, reason.Started, host(i))
+			w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: record.MitigationID(i + 1)})
 		}
-		d := w.must(policy.Refused, reason.StartRate, host(40))
+		d := w.must(record.Refused, reason.StartRate, host(40))
 		expectText(t, d.Verdict.Reason, "10 mitigations", "at most 10", "1m0s")
 		w.by = "detector/fnm-1"
-		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorDNSAmplification, pfxs("198.51.100.7/32")))
+		w.must(record.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorDNSAmplification, pfxs("198.51.100.7/32")))
 		w.now = w.now.Add(61 * time.Second)
 		w.by = "customer/solo-c/bob"
-		w.must(policy.Mitigated, reason.Started, host(40))
+		w.must(record.Mitigated, reason.Started, host(40))
 	})
 	t.Run("precedence", func(t *testing.T) {
 		w := newWorld(t, docs(func(*inventory.Safeguards) {})...)
 		w.by = "detector/fnm-1"
-		w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorDNSAmplification, pfxs("192.0.2.3/32")))
+		w.must(record.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorDNSAmplification, pfxs("192.0.2.3/32")))
 		m := w.mitigation(1)
 		// A rate limit with the match of the policy's discard is accepted, but the discard remains
 		// in force.
 		r := limit(1e6, "192.0.2.3/32")
 		r.Match = m.Variants[0]
 		w.by = "customer/solo-c/bob"
-		w.must(policy.Mitigated, reason.Started, r)
+		w.must(record.Mitigated, reason.Started, r)
 		route, _ := w.s.Route(m.Action.Key(&m.Rules[0]))
-		if want := []policy.MitigationID{1, 2}; !slices.Equal(route.Owners, want) {
+		if want := []record.MitigationID{1, 2}; !slices.Equal(route.Owners, want) {
 			t.Errorf("owners of the route = %v, want %v (the discard before the rate limit)", route.Owners, want)
 		}
 		if n := w.countNotDiscarded("192.0.2.3/32"); n != 0 {

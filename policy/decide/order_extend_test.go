@@ -5,10 +5,10 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // edgeDocs returns a customer that owns 203.0.112.0/22, modified by the change functions, and one
@@ -32,30 +32,30 @@ func TestExtendIsCheckedAgainstCurrentSafeguards(t *testing.T) {
 	for _, row := range []struct {
 		name string
 		docs []inventory.Document
-		kind policy.VerdictKind
+		kind record.VerdictKind
 		code reason.Code
 	}{
-		{"nothing changed", tighter(func(sg *inventory.Safeguards) { sg.MaxPieces = 31 }), policy.Mitigated, reason.Extended},
-		{"now too wide", tighter(func(sg *inventory.Safeguards) { sg.WidestIPv4 = 28 }), policy.Refused, reason.TooWide},
-		{"now too wide to discard", tighter(func(sg *inventory.Safeguards) { sg.Widest.Discard.IPv4 = 28 }), policy.Refused, reason.TooWide},
-		{"now needs approval", tighter(func(sg *inventory.Safeguards) { sg.ApprovalAddresses = 16 }), policy.AwaitsApproval, reason.AwaitsApproval},
+		{"nothing changed", tighter(func(sg *inventory.Safeguards) { sg.MaxPieces = 31 }), record.Mitigated, reason.Extended},
+		{"now too wide", tighter(func(sg *inventory.Safeguards) { sg.WidestIPv4 = 28 }), record.Refused, reason.TooWide},
+		{"now too wide to discard", tighter(func(sg *inventory.Safeguards) { sg.Widest.Discard.IPv4 = 28 }), record.Refused, reason.TooWide},
+		{"now needs approval", tighter(func(sg *inventory.Safeguards) { sg.ApprovalAddresses = 16 }), record.AwaitsApproval, reason.AwaitsApproval},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := newWorld(t, edgeDocs(1000)...)
-			w.must(policy.Mitigated, reason.Started, discard("203.0.113.0/24"))
-			w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: row.docs})
+			w.must(record.Mitigated, reason.Started, discard("203.0.113.0/24"))
+			w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: row.docs})
 			before := w.mitigation(1).Expires
 			w.must(row.kind, row.code, &decide.ExtendRequest{ID: 1, Lifetime: 5 * time.Hour})
-			if longer := w.mitigation(1).Expires.After(before); longer != (row.kind == policy.Mitigated) {
+			if longer := w.mitigation(1).Expires.After(before); longer != (row.kind == record.Mitigated) {
 				t.Errorf("Expires = %s, was %s, want later = %t", w.mitigation(1).Expires, before, !longer)
 			}
-			if row.kind == policy.AwaitsApproval {
-				w.as("approver/bob").must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 1})
+			if row.kind == record.AwaitsApproval {
+				w.as("approver/bob").must(record.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 1})
 				if got := w.mitigation(1).Expires; !got.Equal(w.now.Add(5 * time.Hour)) {
 					t.Errorf("after the approval: Expires = %s, want 17:00", got)
 				}
 			}
-			d := w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 1, Lifetime: 10 * time.Minute})
+			d := w.must(record.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 1, Lifetime: 10 * time.Minute})
 			expectText(t, d.Verdict.Reason, "sooner than before")
 		})
 	}

@@ -4,10 +4,10 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestStartValidatesAndDeduplicatesMatches checks a manual request with several matches. An empty
@@ -30,13 +30,13 @@ func TestStartValidatesAndDeduplicatesMatches(t *testing.T) {
 	}
 	const dns, ntp = "ipv4 proto udp sport 53", "ipv4 proto udp sport 123"
 	w := signatureWorld(t, nil)
-	w.must(policy.Refused, reason.Malformed, order(dns, ""))
-	w.must(policy.Refused, reason.Malformed, order(dns, "ipv6 proto udp"))
-	w.must(policy.Mitigated, reason.Started, order(dns, ntp, dns))
+	w.must(record.Refused, reason.Malformed, order(dns, ""))
+	w.must(record.Refused, reason.Malformed, order(dns, "ipv6 proto udp"))
+	w.must(record.Mitigated, reason.Started, order(dns, ntp, dns))
 	m, _ := w.s.Mitigation(1)
 	expectEqual(t, "rules", 2, len(m.Rules))
-	w.must(policy.Merged, reason.AlreadyActive, order(ntp, dns))
+	w.must(record.Merged, reason.AlreadyActive, order(ntp, dns))
 	// A match on protected sources, here loopback addresses, needs approval.
-	w.must(policy.AwaitsApproval, reason.AwaitsApproval, order(dns, "src 127.0.0.0/8 proto tcp"))
+	w.must(record.AwaitsApproval, reason.AwaitsApproval, order(dns, "src 127.0.0.0/8 proto tcp"))
 	expectEqual(t, "a later length needs a canary", true, decide.Unusual(order(dns, "ipv4 proto udp len 900").CanaryMatch(), m.Action))
 }

@@ -6,11 +6,11 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // synPolicyDocs returns baseDocs plus two policies. "handshake" rate-limits SYN floods, and "great"
@@ -71,7 +71,7 @@ func TestStartByVectorUsesPolicyDefaults(t *testing.T) {
 			if c.change != nil {
 				c.change(r)
 			}
-			m := w.must(policy.Mitigated, reason.Started, r).Mitigations[0]
+			m := w.must(record.Mitigated, reason.Started, r).Mitigations[0]
 			expectEqual(t, "rules", c.rules, ruleStrings(m.Rules))
 			if notes := strings.Join(m.Notes, "\n"); !strings.Contains(notes, c.note) {
 				t.Errorf("notes = %q, want substring %q", notes, c.note)
@@ -80,7 +80,7 @@ func TestStartByVectorUsesPolicyDefaults(t *testing.T) {
 			if c.change != nil || c.vector != attack.VectorSYNFlood {
 				return
 			}
-			asked := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, c.vector, pfxs("198.51.100.8/32"))).Mitigations[0]
+			asked := w.must(record.Mitigated, reason.Mitigated, signal("a", 1, c.vector, pfxs("198.51.100.8/32"))).Mitigations[0]
 			expectEqual(t, "lifetime", asked.Lifetime, m.Lifetime)
 			expectEqual(t, "groups", asked.Groups, m.Groups)
 			expectEqual(t, "variants", asked.Variants, m.Variants)
@@ -93,7 +93,7 @@ func TestStartByVectorUsesPolicyDefaults(t *testing.T) {
 func TestInvalidStartByVectorIsRefusedWithReason(t *testing.T) {
 	for _, c := range []struct {
 		name string
-		by   policy.Principal
+		by   record.Principal
 		r    decide.StartRequest
 		code reason.Code
 		text string
@@ -125,7 +125,7 @@ func TestInvalidStartByVectorIsRefusedWithReason(t *testing.T) {
 				w.by = c.by
 			}
 			c.r.Targets = pfxs("198.51.100.7/32")
-			expectText(t, w.must(policy.Refused, c.code, &c.r).Verdict.Reason, c.text)
+			expectText(t, w.must(record.Refused, c.code, &c.r).Verdict.Reason, c.text)
 		})
 	}
 }
@@ -156,7 +156,7 @@ func TestDiscardingAllSYNsToPortGetsWarning(t *testing.T) {
 				r.Action = attack.Action{Kind: attack.RateLimit, Rate: 1_000_000}
 			}
 			w := newWorld(t)
-			m := w.must(policy.Mitigated, reason.Started, r).Mitigations[0]
+			m := w.must(record.Mitigated, reason.Started, r).Mitigations[0]
 			text := m.CutsOff()
 			if (text == "") != (c.says == "") || !strings.Contains(text, c.says) {
 				t.Errorf("CutsOff() = %q, want substring %q (if that is empty, no warning)", text, c.says)

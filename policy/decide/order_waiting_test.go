@@ -5,10 +5,10 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestObsoletePendingRequestsLapse checks that a pending request lapses, with a note that explains
@@ -17,43 +17,43 @@ func TestObsoletePendingRequestsLapse(t *testing.T) {
 	// The function expect checks that the pending request A1 has lapsed with the given note.
 	expect := func(t *testing.T, w *world, why string) {
 		t.Helper()
-		if o, _ := w.s.Order(1); o.Status != policy.OrderLapsed || !strings.Contains(o.Note, why) {
+		if o, _ := w.s.Order(1); o.Status != record.OrderLapsed || !strings.Contains(o.Note, why) {
 			t.Errorf("A1 is %s (%s), want lapsed because %s", o.Status, o.Note, why)
 		}
 	}
 	t.Run("a withdrawal of ended mitigations", func(t *testing.T) {
 		w := newWorld(t, baseDocsWithout(nil, safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalWithdrawals = 1 }))...)
-		w.must(policy.Mitigated, reason.Started, discard("198.51.100.7/32"))
-		w.must(policy.Mitigated, reason.Started, discard("198.51.100.9/32"))
-		w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.WithdrawAllRequest{})
-		w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+		w.must(record.Mitigated, reason.Started, discard("198.51.100.7/32"))
+		w.must(record.Mitigated, reason.Started, discard("198.51.100.9/32"))
+		w.must(record.AwaitsApproval, reason.AwaitsApproval, &decide.WithdrawAllRequest{})
+		w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 		if due, ok := w.s.NextDue(); !ok || !due.After(w.now) {
 			t.Fatalf("with one mitigation left to withdraw: NextDue() = %v, want a time in the future", due)
 		}
-		w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 2})
+		w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 2})
 		if due, ok := w.s.NextDue(); !ok || due.After(w.now) {
 			t.Fatalf("with no mitigation left to withdraw: NextDue() = %v, want now or earlier", due)
 		}
-		w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
+		w.must(record.Ended, reason.Expired, &decide.ExpireRequest{})
 		expect(t, w, "all mitigations in the request have ended")
 	})
 	t.Run("an apply of documents that are already stored", func(t *testing.T) {
 		base := baseDocsWithout([]string{"uni-a", "lab-b", "solo-c"}, customerWithLinks(20), safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalRemovals = 5 }))
 		w := newWorld(t, base...)
-		w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(10)}, AllowRemovals: 10})
-		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(15)}, AllowRemovals: 5})
-		if o, _ := w.s.Order(1); o.Status != policy.OrderPending {
+		w.must(record.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(10)}, AllowRemovals: 10})
+		w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(15)}, AllowRemovals: 5})
+		if o, _ := w.s.Order(1); o.Status != record.OrderPending {
 			t.Fatalf("with links left to remove: A1 is %s, want pending", o.Status)
 		}
-		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(10)}, AllowRemovals: 5})
+		w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{customerWithLinks(10)}, AllowRemovals: 5})
 		expect(t, w, "the documents already match the request")
 	})
 	t.Run("a deletion stays pending when other documents change", func(t *testing.T) {
 		base := baseDocsWithout([]string{"uni-a", "lab-b", "solo-c"}, customerWithLinks(20), safeguardsWith(func(sg *inventory.Safeguards) { sg.ApprovalRemovals = 5 }))
 		w := newWorld(t, base...)
-		w.must(policy.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Deletes: []inventory.DocumentRef{inventory.RefOf(customerWithLinks(20))}, AllowRemovals: 20})
-		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{router("edge-9", "more", "127.0.0.99", 1000, flowspec.IPv4)}})
-		if o, _ := w.s.Order(1); o.Status != policy.OrderPending {
+		w.must(record.AwaitsApproval, reason.AwaitsApproval, &decide.ApplyRequest{Deletes: []inventory.DocumentRef{inventory.RefOf(customerWithLinks(20))}, AllowRemovals: 20})
+		w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{router("edge-9", "more", "127.0.0.99", 1000, flowspec.IPv4)}})
+		if o, _ := w.s.Order(1); o.Status != record.OrderPending {
 			t.Errorf("A1 is %s (%s), want pending", o.Status, o.Note)
 		}
 	})
@@ -81,7 +81,7 @@ func TestApplyPlanListsBGPSessionResets(t *testing.T) {
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
 			w := newWorld(t, baseDocsWithout(nil, edge(func(*inventory.Router) {}))...)
-			d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{edge(row.change)}})
+			d := w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{edge(row.change)}})
 			got := ""
 			for _, r := range d.Plan.Resets {
 				got += r.Why
@@ -93,7 +93,7 @@ func TestApplyPlanListsBGPSessionResets(t *testing.T) {
 	}
 	t.Run("renamed", func(t *testing.T) {
 		w := newWorld(t, baseDocsWithout(nil, edge(func(*inventory.Router) {}))...)
-		d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{
+		d := w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{
 			Documents: baseDocsWithout(nil, edge(func(r *inventory.Router) { r.Name = "edge-10" })), Prune: true,
 		})
 		if len(d.Plan.Resets) != 1 || d.Plan.Resets[0].Why != "renamed to edge-10" || len(d.Plan.GroupsGone) > 0 {
@@ -102,8 +102,8 @@ func TestApplyPlanListsBGPSessionResets(t *testing.T) {
 	})
 	t.Run("the last of its group", func(t *testing.T) {
 		w := newWorld(t, baseDocsWithout(nil, edge(func(*inventory.Router) {}))...)
-		d := w.must(policy.Refused, reason.RemovalsNeedNumber, &decide.ApplyRequest{Documents: baseDocsWithout(nil), Prune: true})
+		d := w.must(record.Refused, reason.RemovalsNeedNumber, &decide.ApplyRequest{Documents: baseDocsWithout(nil), Prune: true})
 		expectText(t, d.Verdict.Reason, "the last router of group lonely", "allow exactly 1 removal")
-		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: baseDocsWithout(nil), Prune: true, AllowRemovals: 1})
+		w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: baseDocsWithout(nil), Prune: true, AllowRemovals: 1})
 	})
 }

@@ -7,11 +7,11 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/profile"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 func applyOf(docs ...inventory.Document) *decide.ApplyRequest {
@@ -35,7 +35,7 @@ func restrictedRouter() *inventory.Router {
 func restrictedWorld(t *testing.T, without ...profile.Feature) *world {
 	t.Helper()
 	w := newWorld(t)
-	w.must(policy.Mitigated, reason.Applied, applyOf(ownProfile(without...), restrictedRouter()))
+	w.must(record.Mitigated, reason.Applied, applyOf(ownProfile(without...), restrictedRouter()))
 	return w
 }
 
@@ -75,11 +75,11 @@ func TestInvalidProfileDocumentsAreRefused(t *testing.T) {
 		"is untested":                   applyOf(&inventory.Profile{Name: "own", Base: "generic"}),
 		`there is no profile "own"`:     {Deletes: []inventory.DocumentRef{ownProfile().Ref()}},
 	} {
-		expectText(t, w.must(policy.Refused, reason.Malformed, request).Verdict.Reason, text)
+		expectText(t, w.must(record.Refused, reason.Malformed, request).Verdict.Reason, text)
 	}
 	// The active discard has a list of ports, so the profile may not drop lists.
-	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp sport 53|123", 0))
-	expectText(t, w.must(policy.Refused, reason.RouterProfile, applyOf(ownProfile(profile.Lists))).Verdict.Reason, "M1 is active")
+	w.must(record.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp sport 53|123", 0))
+	expectText(t, w.must(record.Refused, reason.RouterProfile, applyOf(ownProfile(profile.Lists))).Verdict.Reason, "M1 is active")
 }
 
 // TestProfileChangeRecountsTableEntries checks that the number of router table entries used by an
@@ -89,14 +89,14 @@ func TestProfileChangeRecountsTableEntries(t *testing.T) {
 	r := restrictedRouter()
 	r.MaxEntries = 1000
 	r.AcceptUntested = true
-	w.must(policy.Mitigated, reason.Applied, applyOf(r))
+	w.must(record.Mitigated, reason.Applied, applyOf(r))
 	// The discard takes one entry with the profile based on BIRD, and one per port with the generic
 	// profile.
-	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp sport 53|123", 0))
+	w.must(record.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp sport 53|123", 0))
 	expectEqual(t, "entries as routes", 1, w.s.Room(r).Entries)
-	w.must(policy.Mitigated, reason.Applied, applyOf(&inventory.Profile{Name: "own", Base: "generic"}))
+	w.must(record.Mitigated, reason.Applied, applyOf(&inventory.Profile{Name: "own", Base: "generic"}))
 	expectEqual(t, "entries in a TCAM", 2, w.s.Room(r).Entries)
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+	w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 	expectEqual(t, "entries at the end", 0, w.s.Room(r).Entries)
 }
 
@@ -117,9 +117,9 @@ func TestVectorKeepsRulesThatProfileSupports(t *testing.T) {
 		}
 	}
 	w := restrictedWorld(t, "fragment")
-	w.must(policy.Refused, reason.RouterProfile, ordered(attack.VectorFragmentFlood))
-	w.must(policy.Refused, reason.RouterProfile, w.manualRule("198.51.100.7/32", "proto udp frag is-fragment", 0))
-	restrictedWorld(t, "source-port").must(policy.Refused, reason.RouterProfile, ordered(attack.VectorDNSAmplification))
+	w.must(record.Refused, reason.RouterProfile, ordered(attack.VectorFragmentFlood))
+	w.must(record.Refused, reason.RouterProfile, w.manualRule("198.51.100.7/32", "proto udp frag is-fragment", 0))
+	restrictedWorld(t, "source-port").must(record.Refused, reason.RouterProfile, ordered(attack.VectorDNSAmplification))
 }
 
 // TestRouterWithoutOverlapSupportGetsOnlyOneRule checks that a router whose profile does not
@@ -133,28 +133,28 @@ func TestRouterWithoutOverlapSupportGetsOnlyOneRule(t *testing.T) {
 	// The profile of edge-1 lacks the features passed to restrictedWorld. The last argument of
 	// manualRule is a rate in bytes per second, or 0 for a discard.
 	w := restrictedWorld(t, profile.Overlaps)
-	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.0/28", "proto udp", 1e6))
-	d := w.must(policy.Refused, reason.ShieldsStronger, w.manualRule("198.51.100.7/32", "proto udp sport 53", 0))
+	w.must(record.Mitigated, reason.Started, w.manualRule("198.51.100.0/28", "proto udp", 1e6))
+	d := w.must(record.Refused, reason.ShieldsStronger, w.manualRule("198.51.100.7/32", "proto udp sport 53", 0))
 	expectText(t, d.Verdict.Reason, "overlaps M1", "profile own of router edge-1")
-	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto tcp", 0))
+	w.must(record.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto tcp", 0))
 	w.wantRoutes(limit, other)
 
 	// The profile is restricted while both mitigations are active. The later rate limit is
 	// withheld, and returns when the discard ends.
 	w = restrictedWorld(t)
-	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp sport 53", 0))
-	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.0/28", "proto udp", 1e6))
+	w.must(record.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp sport 53", 0))
+	w.must(record.Mitigated, reason.Started, w.manualRule("198.51.100.0/28", "proto udp", 1e6))
 	w.wantRoutes(limit, discard)
-	d = w.must(policy.Mitigated, reason.Applied, applyOf(ownProfile(profile.Overlaps)))
+	d = w.must(record.Mitigated, reason.Applied, applyOf(ownProfile(profile.Overlaps)))
 	expectText(t, d.Verdict.Reason, "M2 is only partly enforced")
 	w.wantRoutes(discard)
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+	w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 	w.wantRoutes(limit)
 
 	// A stronger rule that covers all packets of an earlier one replaces it.
 	w = restrictedWorld(t, profile.Overlaps)
-	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.0/28", "proto udp", 1e6))
-	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.0/27", "proto udp", 0))
+	w.must(record.Mitigated, reason.Started, w.manualRule("198.51.100.0/28", "proto udp", 1e6))
+	w.must(record.Mitigated, reason.Started, w.manualRule("198.51.100.0/27", "proto udp", 0))
 	w.wantRoutes("dst 198.51.100.0/27 proto udp => discard")
 }
 
@@ -162,8 +162,8 @@ func TestRouterWithoutOverlapSupportGetsOnlyOneRule(t *testing.T) {
 // overlapping rules, a wider discard rule displaces a narrower rate limit.
 func TestWiderDiscardWinsOnRouterWithoutOverlapSupport(t *testing.T) {
 	w := restrictedWorld(t, profile.Overlaps)
-	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp", 1e6))
-	d := w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.0/25", "proto udp sport 53", 0))
+	w.must(record.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp", 1e6))
+	d := w.must(record.Mitigated, reason.Started, w.manualRule("198.51.100.0/25", "proto udp sport 53", 0))
 	expectText(t, d.Verdict.Reason, "M1 is only partly enforced")
 	w.wantRoutes("dst 198.51.100.0/25 proto udp sport 53 => discard")
 }
@@ -173,18 +173,18 @@ func TestWiderDiscardWinsOnRouterWithoutOverlapSupport(t *testing.T) {
 func TestWiderRateLimitDoesNotDisplaceActiveDiscard(t *testing.T) {
 	const discard = "dst 198.51.100.7/32 proto udp sport 123 => discard"
 	w := restrictedWorld(t, profile.Overlaps)
-	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp sport 123", 0))
-	d := w.must(policy.Refused, reason.ShieldsStronger, w.manualRule("198.51.100.0/25", "proto udp dport 443", 1e6))
+	w.must(record.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp sport 123", 0))
+	d := w.must(record.Refused, reason.ShieldsStronger, w.manualRule("198.51.100.0/25", "proto udp dport 443", 1e6))
 	expectText(t, d.Verdict.Reason, "overlaps M1")
 	w.wantRoutes(discard)
 
 	// The rate limit is the older mitigation, but its rule was not announced when the discard
 	// began.
 	w = restrictedWorld(t, profile.Overlaps)
-	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.0/26", "proto udp dport 443", 1e6))
-	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.0/25", "proto udp sport 53", 0))
-	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp sport 123", 0))
-	d = w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 2})
+	w.must(record.Mitigated, reason.Started, w.manualRule("198.51.100.0/26", "proto udp dport 443", 1e6))
+	w.must(record.Mitigated, reason.Started, w.manualRule("198.51.100.0/25", "proto udp sport 53", 0))
+	w.must(record.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp sport 123", 0))
+	d = w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 2})
 	expectText(t, d.Verdict.Reason, "M1 is only partly enforced", "overlaps M3")
 	w.wantRoutes(discard)
 }
@@ -193,13 +193,13 @@ func TestWiderRateLimitDoesNotDisplaceActiveDiscard(t *testing.T) {
 // withheld rule is announced once a stronger rule replaces the one that it conflicted with.
 func TestReplacedRuleNoLongerBlocksOverlappingRule(t *testing.T) {
 	w := restrictedWorld(t)
-	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp sport 53", 1e6))
-	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "len 100", 0))
+	w.must(record.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp sport 53", 1e6))
+	w.must(record.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "len 100", 0))
 	// Once the profile loses overlaps, the discard on length is withheld because of the rate limit.
 	// A discard of all UDP then replaces that limit.
-	w.must(policy.Mitigated, reason.Applied, applyOf(ownProfile(profile.Overlaps)))
+	w.must(record.Mitigated, reason.Applied, applyOf(ownProfile(profile.Overlaps)))
 	w.wantRoutes("dst 198.51.100.7/32 proto udp sport 53 => rate 8Mbps")
-	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp", 0))
+	w.must(record.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp", 0))
 	w.wantRoutes("dst 198.51.100.7/32 len 100 => discard", "dst 198.51.100.7/32 proto udp => discard")
 }
 
@@ -209,13 +209,13 @@ func TestRuleDroppedForNewServiceIsReported(t *testing.T) {
 	// Without lists and port ranges, edge-1 cannot match all UDP except port 443. Only the rule for
 	// GRE remains once udp/443 is a service.
 	w := restrictedWorld(t, profile.Lists, "destination-port:range", "fragment")
-	w.must(policy.Mitigated, reason.Applied, applyOf(&inventory.Policy{Name: "all", Priority: 99, Action: attack.Action{Kind: attack.Discard}}))
+	w.must(record.Mitigated, reason.Applied, applyOf(&inventory.Policy{Name: "all", Priority: 99, Action: attack.Action{Kind: attack.Discard}}))
 	udpAndGRE := func(s *attack.Signal) { s.Protocols = []uint8{17, 47} }
-	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUnknown, pfxs("198.51.100.7/32"), udpAndGRE))
+	w.must(record.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUnknown, pfxs("198.51.100.7/32"), udpAndGRE))
 	stored, _ := w.s.Customer("uni-a")
 	customer := *stored
 	customer.Services = []attack.Service{{Protocol: attack.ProtoUDP, Ports: []flowspec.Range{flowspec.One(443)}}}
-	d := w.must(policy.Mitigated, reason.Applied, applyOf(&customer))
+	d := w.must(record.Mitigated, reason.Applied, applyOf(&customer))
 	w.wantRoutes("dst 198.51.100.7/32 proto gre => discard")
 	for name, texts := range map[string][]string{"plan": d.Plan.GivesUp, "notes": w.mitigation(1).Notes} {
 		if !strings.Contains(strings.Join(texts, "\n"), "a part of the attack passes unfiltered: router edge-1") {

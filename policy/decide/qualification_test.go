@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 const fragmentTestRule = "dst 203.0.112.4/32 proto udp frag any:is-fragment => discard"
@@ -59,9 +60,9 @@ func TestQualificationRulesAreWithdrawn(t *testing.T) {
 			w := restrictedWorld(t, "fragment")
 			// The speaker's routes are computed after each change, with in.Last as the previous
 			// result.
-			in := policy.WantedInput{Deadline: func(m *policy.Mitigation) wanted.Instant { return wanted.Instant(m.Left(w.now)) }}
+			in := policy.WantedInput{Deadline: func(m *record.Mitigation) wanted.Instant { return wanted.Instant(m.Left(w.now)) }}
 			in.Last = w.s.Wanted(in)
-			w.must(policy.Merged, reason.Started, w.testRules(true, fragmentTestRule))
+			w.must(record.Merged, reason.Started, w.testRules(true, fragmentTestRule))
 			in.Last = w.s.Wanted(in)
 			expectEqual(t, "routers", []string{"edge-1"}, routersOfTestRule(&in.Last.Set))
 			expectEqual(t, "marked as a test rule", true, in.Last.Set.Routes[0].IsTest())
@@ -75,7 +76,7 @@ func TestQualificationRulesAreWithdrawn(t *testing.T) {
 			set := w.s.Wanted(in).Set
 			expectEqual(t, "routes", w.s.RuleCount(), len(set.Routes))
 			expectEqual(t, "group", "edge", set.Routers[0].Group)
-			w.must(policy.Refused, reason.CannotQualify, w.testRules(false))
+			w.must(record.Refused, reason.CannotQualify, w.testRules(false))
 		})
 	}
 }
@@ -96,25 +97,25 @@ func TestUnsafeQualificationRulesAreRefused(t *testing.T) {
 		"dst 203.0.112.4/32 sport !=53 => discard":            reason.UnsafeMatch,
 		"dst 203.0.112.4/32 src 198.51.100.252/32 => discard": reason.SourceProtected,
 	} {
-		w.must(policy.Refused, code, w.testRules(true, rule))
+		w.must(record.Refused, code, w.testRules(true, rule))
 	}
-	w.must(policy.Refused, reason.RouterBudget, w.testRules(true, slices.Repeat([]string{fragmentTestRule}, decide.MaxTestRules+1)...))
+	w.must(record.Refused, reason.RouterBudget, w.testRules(true, slices.Repeat([]string{fragmentTestRule}, decide.MaxTestRules+1)...))
 	// The first test prefix contains a link, and the others belong to no customer.
 	for prefix, text := range map[string]string{"198.51.100.240/28": "198.51.100.252/31", "198.18.0.0/28": "official", "3fff::/64": "official"} {
 		r := restrictedRouter()
 		r.TestPrefixes = pfxs(prefix)
-		w.must(policy.Mitigated, reason.Applied, applyOf(r))
-		d := w.must(policy.Refused, reason.CannotQualify, w.testRules(true))
+		w.must(record.Mitigated, reason.Applied, applyOf(r))
+		d := w.must(record.Refused, reason.CannotQualify, w.testRules(true))
 		expectText(t, d.Verdict.Reason, text)
 	}
 
 	// Alice starts a run, and Bob tries to start another.
 	w = restrictedWorld(t)
-	w.must(policy.Merged, reason.Started, w.testRules(true))
+	w.must(record.Merged, reason.Started, w.testRules(true))
 	w.by = "operator/bob"
-	expectText(t, w.must(policy.Refused, reason.CannotQualify, w.testRules(true)).Verdict.Reason, "operator/alice is qualifying")
-	w.must(policy.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp", 0))
-	expectText(t, w.must(policy.Refused, reason.CannotQualify, w.testRules(true)).Verdict.Reason, "carries mitigations")
+	expectText(t, w.must(record.Refused, reason.CannotQualify, w.testRules(true)).Verdict.Reason, "operator/alice is qualifying")
+	w.must(record.Mitigated, reason.Started, w.manualRule("198.51.100.7/32", "proto udp", 0))
+	expectText(t, w.must(record.Refused, reason.CannotQualify, w.testRules(true)).Verdict.Reason, "carries mitigations")
 }
 
 // TestQualificationStateFollowsRouterDocument checks that a router's qualification state follows
@@ -123,7 +124,7 @@ func TestUnsafeQualificationRulesAreRefused(t *testing.T) {
 func TestQualificationStateFollowsRouterDocument(t *testing.T) {
 	w := restrictedWorld(t)
 	// The function expect checks the state of edge-1 after a snapshot and restore.
-	expect := func(want policy.QualificationState) {
+	expect := func(want record.QualificationState) {
 		t.Helper()
 		restored, err := policy.Restore(func(yield func(policy.Record, error) bool) {
 			w.s.Records()(func(r policy.Record) bool { return yield(r, nil) })
@@ -135,32 +136,32 @@ func TestQualificationStateFollowsRouterDocument(t *testing.T) {
 		expectEqual(t, "state", want, restored.QualificationStatus(r).State)
 	}
 	// The function finish completes a run whose only check, on IPv4 fragments, has the outcome.
-	finish := func(outcome policy.CheckOutcome) {
-		check := policy.CheckResult{Name: "fragments", Family: flowspec.IPv4, Rules: w.testRules(false, fragmentTestRule).Rules, Outcome: outcome}
-		w.must(policy.Merged, reason.Started, w.testRules(true))
-		w.must(policy.Ended, reason.Withdrawn, &decide.FinishQualificationRequest{Router: "edge-1", Run: "run1", Checks: []policy.CheckResult{check}})
+	finish := func(outcome record.CheckOutcome) {
+		check := record.CheckResult{Name: "fragments", Family: flowspec.IPv4, Rules: w.testRules(false, fragmentTestRule).Rules, Outcome: outcome}
+		w.must(record.Merged, reason.Started, w.testRules(true))
+		w.must(record.Ended, reason.Withdrawn, &decide.FinishQualificationRequest{Router: "edge-1", Run: "run1", Checks: []record.CheckResult{check}})
 	}
-	w.must(policy.Merged, reason.Started, w.testRules(true, fragmentTestRule))
-	expect(policy.NotQualified)
-	finish(policy.CheckTooMuch)
-	expect(policy.QualificationFailed)
-	finish(policy.CheckNotMeasured)
-	expect(policy.QualificationFailed)
+	w.must(record.Merged, reason.Started, w.testRules(true, fragmentTestRule))
+	expect(record.NotQualified)
+	finish(record.CheckTooMuch)
+	expect(record.QualificationFailed)
+	finish(record.CheckNotMeasured)
+	expect(record.QualificationFailed)
 	// The failure no longer counts once the profile excludes fragments.
-	w.must(policy.Mitigated, reason.Applied, applyOf(ownProfile("fragment")))
-	expect(policy.QualificationIncomplete) // IPv6 was not measured
+	w.must(record.Mitigated, reason.Applied, applyOf(ownProfile("fragment")))
+	expect(record.QualificationIncomplete) // IPv6 was not measured
 
 	ipv4Only := restrictedRouter()
 	ipv4Only.Families = []flowspec.Family{flowspec.IPv4}
-	w.must(policy.Mitigated, reason.Applied, applyOf(ipv4Only))
-	expect(policy.Qualified)
+	w.must(record.Mitigated, reason.Applied, applyOf(ipv4Only))
+	expect(record.Qualified)
 	moved := *ipv4Only
 	moved.Address = moved.Address.Prev()
-	w.must(policy.Mitigated, reason.Applied, applyOf(&moved))
-	expect(policy.NotQualified)
-	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Deletes: []inventory.DocumentRef{moved.Ref()}})
-	w.must(policy.Mitigated, reason.Applied, applyOf(ipv4Only))
-	expect(policy.NotQualified)
+	w.must(record.Mitigated, reason.Applied, applyOf(&moved))
+	expect(record.NotQualified)
+	w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Deletes: []inventory.DocumentRef{moved.Ref()}})
+	w.must(record.Mitigated, reason.Applied, applyOf(ipv4Only))
+	expect(record.NotQualified)
 }
 
 // TestFailedCheckPersistsUntilRetested checks that a difference found in one qualification run
@@ -168,30 +169,30 @@ func TestQualificationStateFollowsRouterDocument(t *testing.T) {
 // result.
 func TestFailedCheckPersistsUntilRetested(t *testing.T) {
 	w := restrictedWorld(t, "lists")
-	check := func(name, rule string, outcome policy.CheckOutcome) policy.CheckResult {
-		return policy.CheckResult{Name: name, Family: flowspec.IPv4, Rules: w.testRules(false, rule).Rules, Outcome: outcome, Detail: "seen"}
+	check := func(name, rule string, outcome record.CheckOutcome) record.CheckResult {
+		return record.CheckResult{Name: name, Family: flowspec.IPv4, Rules: w.testRules(false, rule).Rules, Outcome: outcome, Detail: "seen"}
 	}
 	// The function finish completes a run with the given checks and one that passes, and returns
 	// the router's status.
-	finish := func(checks ...policy.CheckResult) policy.QualificationStatus {
-		checks = append(checks, check("destination", "dst 203.0.112.4/32 => discard", policy.CheckExact))
-		w.must(policy.Merged, reason.Started, w.testRules(true))
-		w.must(policy.Ended, reason.Withdrawn, &decide.FinishQualificationRequest{Router: "edge-1", Run: "run1", Checks: checks})
+	finish := func(checks ...record.CheckResult) record.QualificationStatus {
+		checks = append(checks, check("destination", "dst 203.0.112.4/32 => discard", record.CheckExact))
+		w.must(record.Merged, reason.Started, w.testRules(true))
+		w.must(record.Ended, reason.Withdrawn, &decide.FinishQualificationRequest{Router: "edge-1", Run: "run1", Checks: checks})
 		return w.s.QualificationStatus(restrictedRouter())
 	}
-	finish(check("fragments", fragmentTestRule, policy.CheckTooMuch))
+	finish(check("fragments", fragmentTestRule, record.CheckTooMuch))
 	expectEqual(t, "differences without the check", 1, finish().Differences)
-	status := finish(check("fragments", fragmentTestRule, policy.CheckNotMeasured))
-	expectEqual(t, "state", policy.QualificationFailed, status.State)
+	status := finish(check("fragments", fragmentTestRule, record.CheckNotMeasured))
+	expectEqual(t, "state", record.QualificationFailed, status.State)
 	expectEqual(t, "detail", "from the run of "+w.now.Format(time.DateOnly)+": seen", status.Last.Checks[0].Detail)
-	expectEqual(t, "differences after an exact result", 0, finish(check("fragments", fragmentTestRule, policy.CheckExact)).Differences)
+	expectEqual(t, "differences after an exact result", 0, finish(check("fragments", fragmentTestRule, record.CheckExact)).Differences)
 
 	// A rule that failed because of its length counts, although the profile excludes its lists,
 	// until another rule of that length works.
-	long := check("long", "dst 203.0.112.4/32 proto udp sport 1000|2000 => discard", policy.CheckResets)
+	long := check("long", "dst 203.0.112.4/32 proto udp sport 1000|2000 => discard", record.CheckResets)
 	long.TooLong = true
 	expectEqual(t, "differences with a long rule", 1, finish(long).Differences)
 	expectEqual(t, "differences after shorter rules", 1, finish().Differences)
-	asLong := check("ranges", "dst 203.0.112.4/32 proto udp sport 1000-2000 => discard", policy.CheckExact)
+	asLong := check("ranges", "dst 203.0.112.4/32 proto udp sport 1000-2000 => discard", record.CheckExact)
 	expectEqual(t, "differences after that length worked", 0, finish(asLong).Differences)
 }

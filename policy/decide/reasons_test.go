@@ -12,12 +12,12 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/links"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // udp returns a match on UDP, and on the source port unless it is 0.
@@ -68,7 +68,7 @@ type reasonCase struct {
 	docs  []inventory.Document // nil selects baseDocs
 	first []decide.Request     // decided before req
 	req   decide.Request
-	kind  policy.VerdictKind
+	kind  record.VerdictKind
 	code  reason.Code
 	text  []string // substrings of the reason's text
 }
@@ -78,51 +78,51 @@ func signalCases() []reasonCase {
 	opened := []decide.Request{signal("a", 5, dns, host)}
 	return []reasonCase{
 		{
-			name: "mitigated", req: signal("a", 1, dns, host), kind: policy.Mitigated, code: reason.Mitigated,
+			name: "mitigated", req: signal("a", 1, dns, host), kind: record.Mitigated, code: reason.Mitigated,
 			text: []string{"amplification", "fnm-1", "dns_amplification", "198.51.100.7", "uni-a"},
 		},
 		{
-			name: "further cause", first: opened, req: signal("b", 1, dns, host), kind: policy.Merged, code: reason.Merged,
+			name: "further cause", first: opened, req: signal("b", 1, dns, host), kind: record.Merged, code: reason.Merged,
 			text: []string{"M1", "amplification", "cause 2"},
 		},
-		{name: "repetition", first: opened, req: signal("a", 5, dns, host), kind: policy.Merged, code: reason.Repetition, text: []string{"M1"}},
-		{name: "update without changes", first: opened, req: signal("a", 6, dns, host), kind: policy.Merged, code: reason.Repetition},
-		{name: "attack over", first: opened, req: end("a", 6), kind: policy.Ended, code: reason.AttackOver, text: []string{`"a"`, "M1 ends"}},
+		{name: "repetition", first: opened, req: signal("a", 5, dns, host), kind: record.Merged, code: reason.Repetition, text: []string{"M1"}},
+		{name: "update without changes", first: opened, req: signal("a", 6, dns, host), kind: record.Merged, code: reason.Repetition},
+		{name: "attack over", first: opened, req: end("a", 6), kind: record.Ended, code: reason.AttackOver, text: []string{`"a"`, "M1 ends"}},
 		{
-			name: "attack over, whatever its vector is called now", first: opened, kind: policy.Ended, code: reason.AttackOver, text: []string{"M1 ends"},
+			name: "attack over, whatever its vector is called now", first: opened, kind: record.Ended, code: reason.AttackOver, text: []string{"M1 ends"},
 			req: signal("a", 6, "teardrop", nil, func(s *attack.Signal) { s.Kind = attack.SignalEnd }),
 		},
-		{name: "end again", first: append(opened, end("a", 6)), req: end("a", 6), kind: policy.Ended, code: reason.Repetition},
+		{name: "end again", first: append(opened, end("a", 6)), req: end("a", 6), kind: record.Ended, code: reason.Repetition},
 		{
-			name: "end of a withdrawn mitigation", first: append(opened, &decide.WithdrawRequest{ID: 1}), req: end("a", 6), kind: policy.Ended, code: reason.AttackOver,
+			name: "end of a withdrawn mitigation", first: append(opened, &decide.WithdrawRequest{ID: 1}), req: end("a", 6), kind: record.Ended, code: reason.AttackOver,
 			text: []string{"already over"},
 		},
-		{name: "end of an unknown attack", req: end("a", 6), kind: policy.Observed, code: reason.UnknownAttack},
-		{name: "stale", first: opened, req: signal("a", 4, dns, host), kind: policy.Observed, code: reason.Stale, text: []string{"5", "4"}},
-		{name: "stale end", first: opened, req: end("a", 4), kind: policy.Observed, code: reason.Stale},
-		{name: "start after the end with its number", first: append(opened, end("a", 6)), req: signal("a", 6, dns, host), kind: policy.Refused, code: reason.SeqConflict},
+		{name: "end of an unknown attack", req: end("a", 6), kind: record.Observed, code: reason.UnknownAttack},
+		{name: "stale", first: opened, req: signal("a", 4, dns, host), kind: record.Observed, code: reason.Stale, text: []string{"5", "4"}},
+		{name: "stale end", first: opened, req: end("a", 4), kind: record.Observed, code: reason.Stale},
+		{name: "start after the end with its number", first: append(opened, end("a", 6)), req: signal("a", 6, dns, host), kind: record.Refused, code: reason.SeqConflict},
 		{
-			name: "same number, other body", first: opened, req: signal("a", 5, dns, pfxs("198.51.100.8/32")), kind: policy.Refused, code: reason.SeqConflict,
+			name: "same number, other body", first: opened, req: signal("a", 5, dns, pfxs("198.51.100.8/32")), kind: record.Refused, code: reason.SeqConflict,
 			text: []string{`"a"`, "fnm-1", "5"},
 		},
-		{name: "end with the number of the start", first: opened, req: end("a", 5), kind: policy.Refused, code: reason.SeqConflict},
-		{name: "drill", req: signal("a", 1, dns, host, asDrill), kind: policy.Observed, code: reason.Drill, text: []string{"would have been mitigated with 2 rules"}},
+		{name: "end with the number of the start", first: opened, req: end("a", 5), kind: record.Refused, code: reason.SeqConflict},
+		{name: "drill", req: signal("a", 1, dns, host, asDrill), kind: record.Observed, code: reason.Drill, text: []string{"would have been mitigated with 2 rules"}},
 		{
-			name: "drill that is refused", req: signal("a", 1, dns, pfxs("8.8.8.8/32"), asDrill), kind: policy.Observed, code: reason.Drill,
+			name: "drill that is refused", req: signal("a", 1, dns, pfxs("8.8.8.8/32"), asDrill), kind: record.Observed, code: reason.Drill,
 			text: []string{"target_not_official"},
 		},
-		{name: "no policy at all", docs: baseDocsWithout([]string{"amplification", "floods"}), req: signal("a", 1, attack.VectorSYNFlood, host), kind: policy.Observed, code: reason.NoPolicy, text: []string{"there is no policy yet", "tidegate policy defaults"}},
-		{name: "no policy", req: signal("a", 1, attack.VectorSYNFlood, host), kind: policy.Observed, code: reason.NoPolicy, text: []string{"syn_flood", "uni-a"}},
+		{name: "no policy at all", docs: baseDocsWithout([]string{"amplification", "floods"}), req: signal("a", 1, attack.VectorSYNFlood, host), kind: record.Observed, code: reason.NoPolicy, text: []string{"there is no policy yet", "tidegate policy defaults"}},
+		{name: "no policy", req: signal("a", 1, attack.VectorSYNFlood, host), kind: record.Observed, code: reason.NoPolicy, text: []string{"syn_flood", "uni-a"}},
 		{
-			name: "withdrawn by an operator", first: append(opened, &decide.WithdrawRequest{ID: 1}), req: signal("a", 6, dns, host), kind: policy.Observed,
+			name: "withdrawn by an operator", first: append(opened, &decide.WithdrawRequest{ID: 1}), req: signal("a", 6, dns, host), kind: record.Observed,
 			code: reason.StaysWithdrawn, text: []string{"M1", "operator/alice"},
 		},
 		{
-			name: "withdrawn by an operator, repeated", first: append(opened, &decide.WithdrawRequest{ID: 1}), req: signal("a", 5, dns, host), kind: policy.Observed,
+			name: "withdrawn by an operator, repeated", first: append(opened, &decide.WithdrawRequest{ID: 1}), req: signal("a", 5, dns, host), kind: record.Observed,
 			code: reason.StaysWithdrawn,
 		},
 		{
-			name: "withdrawn, then elsewhere", first: append(opened, &decide.WithdrawRequest{ID: 1}), req: signal("a", 6, dns, pfxs("198.51.100.9/32")), kind: policy.Mitigated,
+			name: "withdrawn, then elsewhere", first: append(opened, &decide.WithdrawRequest{ID: 1}), req: signal("a", 6, dns, pfxs("198.51.100.9/32")), kind: record.Mitigated,
 			code: reason.Mitigated,
 		},
 	}
@@ -133,7 +133,7 @@ func asDrill(s *attack.Signal) { s.Drill = true }
 func targetCases() []reasonCase {
 	dns := attack.VectorDNSAmplification
 	try := func(name string, code reason.Code, targets []netip.Prefix, text ...string) reasonCase {
-		return reasonCase{name: name, req: signal("a", 1, dns, targets), kind: policy.Refused, code: code, text: text}
+		return reasonCase{name: name, req: signal("a", 1, dns, targets), kind: record.Refused, code: code, text: text}
 	}
 	filtered := []decide.Request{&decide.FilterLinksRequest{Block: "lb-7", Filter: links.Denying}}
 	return []reasonCase{
@@ -148,20 +148,20 @@ func targetCases() []reasonCase {
 		try("resolver", reason.TargetProtected, pfxs("192.0.2.53/32"), "resolvers", "resolver", "solo-c"),
 		try("two links", reason.TargetProtected, pfxs("203.0.113.5/32", "198.51.100.252/32"), "198.51.100.252"),
 		{
-			name: "link behind a filter", first: filtered, req: signal("a", 1, dns, pfxs("203.0.113.5/32")), kind: policy.Refused, code: reason.TargetProtected,
+			name: "link behind a filter", first: filtered, req: signal("a", 1, dns, pfxs("203.0.113.5/32")), kind: record.Refused, code: reason.TargetProtected,
 			text: []string{"links are never acted on", "filtered upstream", "block lb-7 (recorded on ", "ICMP, traceroute", "upstream provider"},
 		},
 		{
-			name: "block behind a filter", first: filtered, req: signal("a", 1, dns, pfxs("203.0.113.8/29")), kind: policy.Refused, code: reason.TargetProtected,
+			name: "block behind a filter", first: filtered, req: signal("a", 1, dns, pfxs("203.0.113.8/29")), kind: record.Refused, code: reason.TargetProtected,
 			text: []string{"protected block lb-7", "filtered upstream"},
 		},
 		{
-			name: "link without a filter", first: filtered, req: signal("a", 1, dns, pfxs("198.51.100.253/32")), kind: policy.Refused, code: reason.TargetProtected,
+			name: "link without a filter", first: filtered, req: signal("a", 1, dns, pfxs("198.51.100.253/32")), kind: record.Refused, code: reason.TargetProtected,
 			text: []string{"use an infrastructure ACL and call the customer:"},
 		},
 		{
 			name: "link with a plan owner", first: []decide.Request{&decide.PlanLinksRequest{Plan: links.Plan{Customer: "uni-a", Owner: "ann"}}},
-			req: signal("a", 1, dns, pfxs("203.0.113.5/32")), kind: policy.Refused, code: reason.TargetProtected, text: []string{"call the customer and ann"},
+			req: signal("a", 1, dns, pfxs("203.0.113.5/32")), kind: record.Refused, code: reason.TargetProtected, text: []string{"call the customer and ann"},
 		},
 		try("multicast", reason.TargetBuiltIn, pfxs("224.0.0.5/32"), "224.0.0.5", "multicast"),
 		try("loopback", reason.TargetBuiltIn, pfxs("127.0.0.1/32"), "loopback"),
@@ -175,11 +175,11 @@ func targetCases() []reasonCase {
 		{
 			name: "nothing left", docs: baseDocsWithout([]string{"solo-c"}, &inventory.ProtectedBlock{Name: "b1", Kind: inventory.BlockLinks, Prefixes: pfxs("203.0.112.0/25")},
 				&inventory.ProtectedBlock{Name: "b2", Kind: inventory.BlockLinks, Prefixes: pfxs("203.0.112.128/25")}),
-			req: signal("a", 1, dns, pfxs("203.0.112.0/24")), kind: policy.Refused, code: reason.NothingLeft, text: []string{"uni-a", "203.0.112.0/25 (protected block b1)", "b2"},
+			req: signal("a", 1, dns, pfxs("203.0.112.0/24")), kind: record.Refused, code: reason.NothingLeft, text: []string{"uni-a", "203.0.112.0/25 (protected block b1)", "b2"},
 		},
 		{
 			name: "too many pieces", docs: baseDocsWithout(nil, scatteredBlock("198.51.100.", 2, 120)), req: signal("a", 1, dns, pfxs("198.51.100.0/24")),
-			kind: policy.Refused, code: reason.TooManyPieces, text: []string{"at most 32", "narrower"},
+			kind: record.Refused, code: reason.TooManyPieces, text: []string{"at most 32", "narrower"},
 		},
 	}
 }
@@ -196,17 +196,17 @@ func scatteredBlock(base string, step, n int) *inventory.ProtectedBlock {
 func matchCases() []reasonCase {
 	host := pfxs("198.51.100.7/32")
 	try := func(name string, code reason.Code, v attack.Vector, change func(*attack.Signal), text ...string) reasonCase {
-		return reasonCase{name: name, req: signal("a", 1, v, host, change), kind: policy.Refused, code: code, text: text}
+		return reasonCase{name: name, req: signal("a", 1, v, host, change), kind: record.Refused, code: code, text: text}
 	}
 	return []reasonCase{
 		try("vague", reason.TooVague, attack.VectorUnknown, func(*attack.Signal) {}, "protocol"),
 		try("other protocol", reason.Contradiction, attack.VectorDNSAmplification, func(s *attack.Signal) { s.Protocols = []uint8{6} }, "17 (udp)", "6 (tcp)"),
 		try("other source port", reason.Contradiction, attack.VectorDNSAmplification, func(s *attack.Signal) { s.SourcePorts = []flowspec.Range{{Lo: 100, Hi: 200}} }, "53", "100-200"),
-		{name: "ports of GRE", kind: policy.Mitigated, code: reason.Mitigated, text: []string{"ignored", "47 (gre)"}, req: signal("a", 1, attack.VectorUnknown, host, func(s *attack.Signal) {
+		{name: "ports of GRE", kind: record.Mitigated, code: reason.Mitigated, text: []string{"ignored", "47 (gre)"}, req: signal("a", 1, attack.VectorUnknown, host, func(s *attack.Signal) {
 			s.Protocols, s.DestinationPorts = []uint8{47}, []flowspec.Range{flowspec.One(80)}
 		})},
-		{name: "surge", kind: policy.Observed, code: reason.LegitimateSurge, req: signal("a", 1, attack.VectorUnknown, host, func(s *attack.Signal) { s.Surge = true })},
-		{name: "inseparable", kind: policy.Observed, code: reason.NoSafeRule, req: signal("a", 1, attack.VectorUnknown, host, func(s *attack.Signal) { s.Inseparable = true })},
+		{name: "surge", kind: record.Observed, code: reason.LegitimateSurge, req: signal("a", 1, attack.VectorUnknown, host, func(s *attack.Signal) { s.Surge = true })},
+		{name: "inseparable", kind: record.Observed, code: reason.NoSafeRule, req: signal("a", 1, attack.VectorUnknown, host, func(s *attack.Signal) { s.Inseparable = true })},
 		try("too many matches", reason.TooManyVariants, attack.VectorUDPFlood, func(s *attack.Signal) {
 			for i := range uint64(60) {
 				s.SourcePorts = append(s.SourcePorts, flowspec.One(100+2*i))
@@ -220,7 +220,7 @@ func matchCases() []reasonCase {
 				Family:     flowspec.IPv4,
 				Components: []flowspec.Component{{Type: flowspec.SourcePort, Ops: []flowspec.Op{{Value: 53}}}},
 			}},
-			kind: policy.Refused, code: reason.Malformed, text: []string{"match"},
+			kind: record.Refused, code: reason.Malformed, text: []string{"match"},
 		},
 	}
 }
@@ -238,72 +238,72 @@ func limitCases(t *testing.T) []reasonCase {
 	one.MaxMitigations = 1
 	shield := limit(1e6, "198.51.100.7/32")
 	return []reasonCase{
-		{name: "quota", first: active, req: signal("a", 1, dns, pfxs("192.0.2.3/32")), kind: policy.Refused, code: reason.CustomerQuota, text: []string{"solo-c", "2"}},
-		{name: "quota by hand", first: active, req: discard("192.0.2.3/32"), kind: policy.Refused, code: reason.CustomerQuota},
-		{name: "limit", docs: baseDocsWithout(nil, one), first: active[:1], req: discard("192.0.2.3/32"), kind: policy.Refused, code: reason.MitigationLimit, text: []string{"1"}},
+		{name: "quota", first: active, req: signal("a", 1, dns, pfxs("192.0.2.3/32")), kind: record.Refused, code: reason.CustomerQuota, text: []string{"solo-c", "2"}},
+		{name: "quota by hand", first: active, req: discard("192.0.2.3/32"), kind: record.Refused, code: reason.CustomerQuota},
+		{name: "limit", docs: baseDocsWithout(nil, one), first: active[:1], req: discard("192.0.2.3/32"), kind: record.Refused, code: reason.MitigationLimit, text: []string{"1"}},
 		{
 			name: "router budget", first: []decide.Request{transit, hosts}, req: &decide.StartRequest{Targets: pfxs("203.0.112.16/28", "203.0.112.33/32", "203.0.112.35/32", "203.0.112.37/32", "203.0.112.39/32"), Action: attack.Action{Kind: attack.Discard}, Groups: []string{"transit"}},
-			kind: policy.Refused, code: reason.RouterBudget, text: []string{"transit-1", "12", "16", "20", "5 more"},
+			kind: record.Refused, code: reason.RouterBudget, text: []string{"transit-1", "12", "16", "20", "5 more"},
 		},
-		{name: "no router for the family", req: elsewhere, kind: policy.Refused, code: reason.NoRouter, text: []string{"transit", "IPv6", "edge"}},
+		{name: "no router for the family", req: elsewhere, kind: record.Refused, code: reason.NoRouter, text: []string{"transit", "IPv6", "edge"}},
 		{
 			name: "policy limit", docs: withoutAggregation(docsWithSYNPolicy(func(p *inventory.Policy) { p.MaxMitigations = 1 })), first: []decide.Request{signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.8/32"))},
-			req: signal("b", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32")), kind: policy.Refused, code: reason.PolicyLimit, text: []string{"policy syn has 1 active mitigation of at most 1"},
+			req: signal("b", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32")), kind: record.Refused, code: reason.PolicyLimit, text: []string{"policy syn has 1 active mitigation of at most 1"},
 		},
 		{
 			name: "policy observes", docs: docsWithSYNPolicy(func(p *inventory.Policy) { p.Mode = inventory.ModeObserve }), req: signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32")),
-			kind: policy.Observed, code: reason.PolicyObserves,
+			kind: record.Observed, code: reason.PolicyObserves,
 		},
-		{name: "redirect to a link", req: divertToScrubber("198.51.100.253", "198.51.100.7/32"), kind: policy.Refused, code: reason.RedirectTarget, text: []string{"198.51.100.253 is protected", "link"}},
-		{name: "redirect to a resolver", req: divertToScrubber("192.0.2.53", "198.51.100.7/32"), kind: policy.Refused, code: reason.RedirectTarget, text: []string{"resolvers"}},
-		{name: "redirect to the target", req: divertToScrubber("198.51.100.9", "198.51.100.0/28"), kind: policy.Refused, code: reason.RedirectTarget, text: []string{"198.51.100.9 is inside the target 198.51.100.0/28"}},
-		{name: "redirect to a scrubber", req: divertToScrubber("100.64.0.1", "198.51.100.0/28"), kind: policy.Mitigated, code: reason.Started},
-		{name: "no such group", req: nowhere, kind: policy.Refused, code: reason.NoRouter, text: []string{"moon", "edge, transit"}},
-		{name: "no router at all", docs: baseDocsWithout([]string{"edge-1", "edge-2", "transit-1", "amplification", "floods"}), req: discard("198.51.100.7/32"), kind: policy.Refused, code: reason.NoRouter},
-		{name: "lifetime", req: long, kind: policy.Refused, code: reason.LifetimeTooLong, text: []string{"48h", "24h"}},
+		{name: "redirect to a link", req: divertToScrubber("198.51.100.253", "198.51.100.7/32"), kind: record.Refused, code: reason.RedirectTarget, text: []string{"198.51.100.253 is protected", "link"}},
+		{name: "redirect to a resolver", req: divertToScrubber("192.0.2.53", "198.51.100.7/32"), kind: record.Refused, code: reason.RedirectTarget, text: []string{"resolvers"}},
+		{name: "redirect to the target", req: divertToScrubber("198.51.100.9", "198.51.100.0/28"), kind: record.Refused, code: reason.RedirectTarget, text: []string{"198.51.100.9 is inside the target 198.51.100.0/28"}},
+		{name: "redirect to a scrubber", req: divertToScrubber("100.64.0.1", "198.51.100.0/28"), kind: record.Mitigated, code: reason.Started},
+		{name: "no such group", req: nowhere, kind: record.Refused, code: reason.NoRouter, text: []string{"moon", "edge, transit"}},
+		{name: "no router at all", docs: baseDocsWithout([]string{"edge-1", "edge-2", "transit-1", "amplification", "floods"}), req: discard("198.51.100.7/32"), kind: record.Refused, code: reason.NoRouter},
+		{name: "lifetime", req: long, kind: record.Refused, code: reason.LifetimeTooLong, text: []string{"48h", "24h"}},
 		{
 			name: "below one packet per second per rule", req: &decide.StartRequest{Targets: pfxs("203.0.112.0/22"), Action: attack.Action{Kind: attack.RateLimitPackets, Packets: 5}},
-			kind: policy.Refused, code: reason.RateTooLow, text: []string{"6 rules", "6 packets/s"},
+			kind: record.Refused, code: reason.RateTooLow, text: []string{"6 rules", "6 packets/s"},
 		},
 		{
 			name: "not for this router", docs: baseDocsWithout(nil, xrRouter(0)), req: startRequest(attack.Action{Kind: attack.Discard, Sample: true}, "198.51.100.7/32"),
-			kind: policy.Refused, code: reason.RouterProfile, text: []string{"xr-1", "sample"},
+			kind: record.Refused, code: reason.RouterProfile, text: []string{"xr-1", "sample"},
 		},
-		{name: "full table", docs: baseDocsWithout(nil, xrRouter(2)), first: active[:1], req: discard("198.51.100.7/32"), kind: policy.Refused, code: reason.RouterEntries, text: []string{"xr-1", "1"}},
+		{name: "full table", docs: baseDocsWithout(nil, xrRouter(2)), first: active[:1], req: discard("198.51.100.7/32"), kind: record.Refused, code: reason.RouterEntries, text: []string{"xr-1", "1"}},
 		{
 			name: "blackhole of a /24", docs: baseDocsWithout(nil, rtbhRouter("bh-1", "127.0.0.21", 100, flowspec.IPv4)),
-			req: blackhole("203.0.112.0/24"), kind: policy.Refused, code: reason.RTBHTooWide, text: []string{"256 blackhole routes of /32", "permit 8", "max_rtbh_routes"},
+			req: blackhole("203.0.112.0/24"), kind: record.Refused, code: reason.RTBHTooWide, text: []string{"256 blackhole routes of /32", "permit 8", "max_rtbh_routes"},
 		},
 		{
 			name: "blackhole of a /64", docs: baseDocsWithout(nil, rtbhRouter("bh-1", "127.0.0.21", 100, flowspec.IPv6)),
-			req: blackhole("2001:db8:100::/64"), kind: policy.Refused, code: reason.RTBHTooWide, text: []string{"more than a million"},
+			req: blackhole("2001:db8:100::/64"), kind: record.Refused, code: reason.RTBHTooWide, text: []string{"more than a million"},
 		},
-		{name: "no router for blackholes", req: blackhole("203.0.112.1/32"), kind: policy.Refused, code: reason.NoRouter, text: []string{"carries: rtbh", "none"}},
+		{name: "no router for blackholes", req: blackhole("203.0.112.1/32"), kind: record.Refused, code: reason.NoRouter, text: []string{"carries: rtbh", "none"}},
 		{
 			name: "no router for blackholes of the family", docs: baseDocsWithout(nil, rtbhRouter("bh-1", "127.0.0.21", 100, flowspec.IPv6)),
-			req: blackhole("203.0.112.1/32"), kind: policy.Refused, code: reason.NoRouter, text: []string{"IPv4 blackhole", "edge"},
+			req: blackhole("203.0.112.1/32"), kind: record.Refused, code: reason.NoRouter, text: []string{"IPv4 blackhole", "edge"},
 		},
 		{
 			name: "budget of blackholes", docs: baseDocsWithout(nil, rtbhRouter("bh-1", "127.0.0.21", 4, flowspec.IPv4)),
-			req: blackhole("203.0.112.0/30"), kind: policy.Refused, code: reason.RouterBudget, text: []string{"bh-1", "0 blackhole routes", "may have 3", "4 more"},
+			req: blackhole("203.0.112.0/30"), kind: record.Refused, code: reason.RouterBudget, text: []string{"bh-1", "0 blackhole routes", "may have 3", "4 more"},
 		},
 		{
 			name: "an address of the other family", docs: baseDocsWithout([]string{"amplification"}, &inventory.Policy{
 				Name: "scrub", Action: attack.Action{Kind: attack.RedirectIP, Address: netip.MustParseAddr("2001:db8::1")},
 			}),
-			req: signal("a", 1, dns, pfxs("198.51.100.7/32")), kind: policy.Refused, code: reason.ActionFamily, text: []string{"scrub", "2001:db8::1"},
+			req: signal("a", 1, dns, pfxs("198.51.100.7/32")), kind: record.Refused, code: reason.ActionFamily, text: []string{"scrub", "2001:db8::1"},
 		},
-		{name: "below one byte per second per rule", req: limit(5, "203.0.112.0/22"), kind: policy.Refused, code: reason.RateTooLow, text: []string{"6 rules", "6 bytes/s"}},
-		{name: "inside a discard", first: []decide.Request{discard("198.51.100.0/25")}, req: shield, kind: policy.Mitigated, code: reason.Started},
+		{name: "below one byte per second per rule", req: limit(5, "203.0.112.0/22"), kind: record.Refused, code: reason.RateTooLow, text: []string{"6 rules", "6 bytes/s"}},
+		{name: "inside a discard", first: []decide.Request{discard("198.51.100.0/25")}, req: shield, kind: record.Mitigated, code: reason.Started},
 		{
 			name: "beside a discard", first: []decide.Request{&decide.StartRequest{Targets: pfxs("198.51.100.0/25"), Match: udp(t, 53), Action: attack.Action{Kind: attack.Discard}}},
 			req:  &decide.StartRequest{Targets: pfxs("198.51.100.7/32"), Match: udp(t, 123), Action: attack.Action{Kind: attack.RateLimit, Rate: 1e6}},
-			kind: policy.Mitigated, code: reason.Started,
+			kind: record.Mitigated, code: reason.Started,
 		},
 		{
 			name: "after a discard", first: []decide.Request{&decide.StartRequest{Targets: pfxs("198.51.100.7/32"), Match: udp(t, 53), Action: attack.Action{Kind: attack.Discard}}},
 			req:  &decide.StartRequest{Targets: pfxs("198.51.100.0/25"), Match: udp(t, 0), Action: attack.Action{Kind: attack.RateLimit, Rate: 1e6}},
-			kind: policy.Mitigated, code: reason.Started,
+			kind: record.Mitigated, code: reason.Started,
 		},
 	}
 }
@@ -312,26 +312,26 @@ func lifecycleCases() []reasonCase {
 	open := []decide.Request{discard("198.51.100.7/32")}
 	over := append(open, &decide.WithdrawRequest{ID: 1})
 	return []reasonCase{
-		{name: "started", req: discard("198.51.100.7/32"), kind: policy.Mitigated, code: reason.Started, text: []string{"M1", "uni-a"}},
-		{name: "started twice", first: open, req: discard("198.51.100.7/32"), kind: policy.Merged, code: reason.AlreadyActive, text: []string{"M1"}},
-		{name: "extended", first: open, req: &decide.ExtendRequest{ID: 1, Lifetime: 2 * time.Hour}, kind: policy.Mitigated, code: reason.Extended, text: []string{"M1", "2h"}},
-		{name: "extended too long", first: open, req: &decide.ExtendRequest{ID: 1, Lifetime: 25 * time.Hour}, kind: policy.Refused, code: reason.LifetimeTooLong, text: []string{"25h", "24h"}},
-		{name: "extending an unknown mitigation", req: &decide.ExtendRequest{ID: 9, Lifetime: time.Hour}, kind: policy.Refused, code: reason.UnknownMitigation, text: []string{"M9"}},
-		{name: "extending an ended mitigation", first: over, req: &decide.ExtendRequest{ID: 1, Lifetime: time.Hour}, kind: policy.Refused, code: reason.MitigationOver, text: []string{"M1", "withdrawn"}},
-		{name: "withdrawn", first: open, req: &decide.WithdrawRequest{ID: 1}, kind: policy.Ended, code: reason.Withdrawn, text: []string{"M1"}},
-		{name: "withdrawn twice", first: over, req: &decide.WithdrawRequest{ID: 1}, kind: policy.Refused, code: reason.MitigationOver},
-		{name: "withdrawing an unknown mitigation", req: &decide.WithdrawRequest{ID: 7}, kind: policy.Refused, code: reason.UnknownMitigation},
-		{name: "all withdrawn", first: open, req: &decide.WithdrawAllRequest{}, kind: policy.Ended, code: reason.Withdrawn, text: []string{"1 mitigation is withdrawn"}},
-		{name: "all of one customer", first: open, req: &decide.WithdrawAllRequest{Customer: "uni-a"}, kind: policy.Ended, code: reason.Withdrawn},
-		{name: "all of a customer without any", first: open, req: &decide.WithdrawAllRequest{Customer: "lab-b"}, kind: policy.Observed, code: reason.NothingToDo},
-		{name: "all of an unknown customer", req: &decide.WithdrawAllRequest{Customer: "x"}, kind: policy.Refused, code: reason.UnknownCustomer, text: []string{`"x"`}},
-		{name: "nothing expires", first: open, req: &decide.ExpireRequest{}, kind: policy.Observed, code: reason.NothingToDo},
-		{name: "nothing to renew", first: open, req: &decide.RenewRequest{IDs: []policy.MitigationID{1, 9}}, kind: policy.Observed, code: reason.NothingToDo},
-		{name: "lease", req: &decide.LeaseRequest{}, kind: policy.Observed, code: reason.Lease},
-		{name: "unchanged", req: &decide.ApplyRequest{Documents: baseDocs(), Prune: true}, kind: policy.Merged, code: reason.Unchanged, text: []string{"10"}},
-		{name: "applied", req: &decide.ApplyRequest{Documents: []inventory.Document{inventory.DefaultSafeguards()}}, kind: policy.Mitigated, code: reason.Applied, text: []string{"1 document added"}},
+		{name: "started", req: discard("198.51.100.7/32"), kind: record.Mitigated, code: reason.Started, text: []string{"M1", "uni-a"}},
+		{name: "started twice", first: open, req: discard("198.51.100.7/32"), kind: record.Merged, code: reason.AlreadyActive, text: []string{"M1"}},
+		{name: "extended", first: open, req: &decide.ExtendRequest{ID: 1, Lifetime: 2 * time.Hour}, kind: record.Mitigated, code: reason.Extended, text: []string{"M1", "2h"}},
+		{name: "extended too long", first: open, req: &decide.ExtendRequest{ID: 1, Lifetime: 25 * time.Hour}, kind: record.Refused, code: reason.LifetimeTooLong, text: []string{"25h", "24h"}},
+		{name: "extending an unknown mitigation", req: &decide.ExtendRequest{ID: 9, Lifetime: time.Hour}, kind: record.Refused, code: reason.UnknownMitigation, text: []string{"M9"}},
+		{name: "extending an ended mitigation", first: over, req: &decide.ExtendRequest{ID: 1, Lifetime: time.Hour}, kind: record.Refused, code: reason.MitigationOver, text: []string{"M1", "withdrawn"}},
+		{name: "withdrawn", first: open, req: &decide.WithdrawRequest{ID: 1}, kind: record.Ended, code: reason.Withdrawn, text: []string{"M1"}},
+		{name: "withdrawn twice", first: over, req: &decide.WithdrawRequest{ID: 1}, kind: record.Refused, code: reason.MitigationOver},
+		{name: "withdrawing an unknown mitigation", req: &decide.WithdrawRequest{ID: 7}, kind: record.Refused, code: reason.UnknownMitigation},
+		{name: "all withdrawn", first: open, req: &decide.WithdrawAllRequest{}, kind: record.Ended, code: reason.Withdrawn, text: []string{"1 mitigation is withdrawn"}},
+		{name: "all of one customer", first: open, req: &decide.WithdrawAllRequest{Customer: "uni-a"}, kind: record.Ended, code: reason.Withdrawn},
+		{name: "all of a customer without any", first: open, req: &decide.WithdrawAllRequest{Customer: "lab-b"}, kind: record.Observed, code: reason.NothingToDo},
+		{name: "all of an unknown customer", req: &decide.WithdrawAllRequest{Customer: "x"}, kind: record.Refused, code: reason.UnknownCustomer, text: []string{`"x"`}},
+		{name: "nothing expires", first: open, req: &decide.ExpireRequest{}, kind: record.Observed, code: reason.NothingToDo},
+		{name: "nothing to renew", first: open, req: &decide.RenewRequest{IDs: []record.MitigationID{1, 9}}, kind: record.Observed, code: reason.NothingToDo},
+		{name: "lease", req: &decide.LeaseRequest{}, kind: record.Observed, code: reason.Lease},
+		{name: "unchanged", req: &decide.ApplyRequest{Documents: baseDocs(), Prune: true}, kind: record.Merged, code: reason.Unchanged, text: []string{"10"}},
+		{name: "applied", req: &decide.ApplyRequest{Documents: []inventory.Document{inventory.DefaultSafeguards()}}, kind: record.Mitigated, code: reason.Applied, text: []string{"1 document added"}},
 		{
-			name: "half an inventory", req: &decide.ApplyRequest{Documents: baseDocsWithout([]string{"solo-c"}), Prune: true}, kind: policy.Refused, code: reason.RemovalsNeedNumber,
+			name: "half an inventory", req: &decide.ApplyRequest{Documents: baseDocsWithout([]string{"solo-c"}), Prune: true}, kind: record.Refused, code: reason.RemovalsNeedNumber,
 			text: []string{"1 of 4 links", "25.0 %", "2 %", "192.0.2.200/30", "exactly 1"},
 		},
 	}
@@ -340,12 +340,12 @@ func lifecycleCases() []reasonCase {
 func malformedCases() []reasonCase {
 	dns, host := attack.VectorDNSAmplification, pfxs("198.51.100.7/32")
 	sig := func(name string, change func(*attack.Signal), text ...string) reasonCase {
-		return reasonCase{name: name, req: signal("a", 1, dns, host, change), kind: policy.Refused, code: reason.Malformed, text: text}
+		return reasonCase{name: name, req: signal("a", 1, dns, host, change), kind: record.Refused, code: reason.Malformed, text: text}
 	}
 	start := func(name string, change func(*decide.StartRequest), text ...string) reasonCase {
 		req := discard("198.51.100.7/32")
 		change(req)
-		return reasonCase{name: name, req: req, kind: policy.Refused, code: reason.Malformed, text: text}
+		return reasonCase{name: name, req: req, kind: record.Refused, code: reason.Malformed, text: text}
 	}
 	many := make([]netip.Prefix, inventory.MaxTargets+1)
 	for i := range many {
@@ -402,14 +402,14 @@ func malformedCases() []reasonCase {
 		start("destination in the match", func(r *decide.StartRequest) {
 			r.Match = flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Destination(pfx("198.51.100.7/32"))}}
 		}, "match", "destination"),
-		{name: "lifetime of zero", req: &decide.ExtendRequest{ID: 1}, kind: policy.Refused, code: reason.Malformed, text: []string{"lifetime"}},
-		{name: "document twice", req: &decide.ApplyRequest{Documents: append(baseDocs(), baseDocs()[0])}, kind: policy.Refused, code: reason.Malformed, text: []string{"uni-a", "twice"}},
-		{name: "no document", req: &decide.ApplyRequest{Documents: make([]inventory.Document, 1)}, kind: policy.Refused, code: reason.Malformed},
+		{name: "lifetime of zero", req: &decide.ExtendRequest{ID: 1}, kind: record.Refused, code: reason.Malformed, text: []string{"lifetime"}},
+		{name: "document twice", req: &decide.ApplyRequest{Documents: append(baseDocs(), baseDocs()[0])}, kind: record.Refused, code: reason.Malformed, text: []string{"uni-a", "twice"}},
+		{name: "no document", req: &decide.ApplyRequest{Documents: make([]inventory.Document, 1)}, kind: record.Refused, code: reason.Malformed},
 		{
 			name: "overlapping customers", req: &decide.ApplyRequest{Documents: []inventory.Document{&inventory.Customer{ID: "thief", Name: "T", Official: pfxs("198.51.100.0/25")}}},
-			kind: policy.Refused, code: reason.Malformed, text: []string{"198.51.100.0/25"},
+			kind: record.Refused, code: reason.Malformed, text: []string{"198.51.100.0/25"},
 		},
-		{name: "unknown request", req: nil, kind: policy.Refused, code: reason.UnknownRequest},
+		{name: "unknown request", req: nil, kind: record.Refused, code: reason.UnknownRequest},
 	}
 }
 
@@ -422,7 +422,7 @@ func TestVerdictsCoverAllReasonCodes(t *testing.T) {
 		t.Run(string(row.code)+"/"+row.name, func(t *testing.T) {
 			w := newWorld(t, row.docs...)
 			for _, r := range row.first {
-				if d := w.decide(r); d.Verdict.Kind == policy.Refused {
+				if d := w.decide(r); d.Verdict.Kind == record.Refused {
 					t.Fatalf("earlier %T: verdict = %+v, want no refusal", r, d.Verdict)
 				}
 			}
@@ -430,7 +430,7 @@ func TestVerdictsCoverAllReasonCodes(t *testing.T) {
 			d := w.must(row.kind, row.code, row.req)
 			seen[row.code] = true
 			expectText(t, d.Verdict.Reason, row.text...)
-			if row.kind == policy.Refused && w.s.Digest() != before {
+			if row.kind == record.Refused && w.s.Digest() != before {
 				t.Error("the refusal changed the state digest, want it unchanged")
 			}
 			if (len(d.Violations) > 0) != (row.code == reason.Malformed) {

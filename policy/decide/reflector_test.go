@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // reflector returns an FRR route reflector with 20 IOS XR clients, the weakest of which has the
@@ -32,7 +33,7 @@ func TestReflectorAndClientsHaveSeparateLimits(t *testing.T) {
 	dear := func(target string) *decide.StartRequest {
 		return withMatch(t, discard(target), "ipv4 proto udp len >=257")
 	}
-	w.must(policy.Mitigated, reason.Started, dear("198.51.100.7/32"))
+	w.must(record.Mitigated, reason.Started, dear("198.51.100.7/32"))
 	got := map[string]policy.Room{}
 	for r := range w.s.RuleTables() {
 		if r.Group == rr.Group && r.Address == rr.Address {
@@ -52,9 +53,9 @@ func TestReflectorAndClientsHaveSeparateLimits(t *testing.T) {
 			t.Errorf("MaxRoutes of the reflector = %d, want its clients' limit of 3000", n.MaxRoutes)
 		}
 	}
-	d := w.must(policy.Refused, reason.RouterEntries, dear("198.51.100.9/32"))
+	d := w.must(record.Refused, reason.RouterEntries, dear("198.51.100.9/32"))
 	expectText(t, d.Verdict.Reason, "router behind rr1 (group edge, profile iosxr-ncs5500) holds 15 table entries and may hold 16")
-	d = w.must(policy.Refused, reason.RouterEntries, &decide.ApplyRequest{Documents: []inventory.Document{reflector(10)}})
+	d = w.must(record.Refused, reason.RouterEntries, &decide.ApplyRequest{Documents: []inventory.Document{reflector(10)}})
 	expectText(t, d.Verdict.Reason, "router behind rr1", "would hold 15 table entries, above its limit of 8")
 }
 
@@ -68,12 +69,12 @@ func TestOnlyReflectorClientsMustSupportRule(t *testing.T) {
 	able := reflector(0)
 	able.ClientProfile = "linux-edge"
 	w := finalizedWorld(t, baseDocsWithout(nil, able)...)
-	w.must(policy.Mitigated, reason.Started, order)
-	d := w.must(policy.Refused, reason.RouterProfile, &decide.ApplyRequest{Documents: []inventory.Document{reflector(0)}})
+	w.must(record.Mitigated, reason.Started, order)
+	d := w.must(record.Refused, reason.RouterProfile, &decide.ApplyRequest{Documents: []inventory.Document{reflector(0)}})
 	expectText(t, d.Verdict.Reason, "M1 is active", "router behind rr1 (group edge, profile iosxr-ncs5500) cannot carry out")
 	// With IOS XR clients from the beginning, the start is refused.
 	w = finalizedWorld(t, baseDocsWithout(nil, reflector(0))...)
-	d = w.must(policy.Refused, reason.RouterProfile, order)
+	d = w.must(record.Refused, reason.RouterProfile, order)
 	expectText(t, d.Verdict.Reason, "router behind rr1")
 }
 
@@ -91,19 +92,19 @@ func TestRouteReflectorIsNeverTheCanary(t *testing.T) {
 	rr.Name, rr.ClientProfile = "a-rr", "linux-edge" // sorts first by name
 	order := withMatch(t, discard("198.51.100.7/32"), "ipv4 proto udp len 1000-1500")
 	w := finalizedWorld(t, baseDocsWithout(nil, rr)...)
-	if m := w.must(policy.Mitigated, reason.Started, order).Mitigations[0]; m.Canary.Router == "" || m.Canary.Router == rr.Name {
+	if m := w.must(record.Mitigated, reason.Started, order).Mitigations[0]; m.Canary.Router == "" || m.Canary.Router == rr.Name {
 		t.Errorf("canary = %q, want a router other than the reflector", m.Canary.Router)
 	}
 	// The safeguards cannot name the reflector as the canary either.
 	named := inventory.DefaultSafeguards()
 	named.CanaryRouter = rr.Name
-	d := w.must(policy.Refused, reason.Malformed, &decide.ApplyRequest{Documents: []inventory.Document{named}})
+	d := w.must(record.Refused, reason.Malformed, &decide.ApplyRequest{Documents: []inventory.Document{named}})
 	expectText(t, d.Verdict.Reason, "canary_router", "a-rr is a route reflector", "that is not a route reflector")
 	// The reflector is now the only router that receives the rule.
 	rr.Group = "far"
 	order.Groups = []string{"far"}
 	w = finalizedWorld(t, baseDocsWithout(nil, rr)...)
-	m := w.must(policy.Mitigated, reason.Started, order).Mitigations[0]
+	m := w.must(record.Mitigated, reason.Started, order).Mitigations[0]
 	if notes := strings.Join(m.Notes, "\n"); m.Canary.Router != "" || !strings.Contains(notes, "went to all clients of a-rr at once") {
 		t.Errorf("canary = %q, notes = %q, want no canary and \"went to all clients of a-rr at once\"", m.Canary.Router, notes)
 	}

@@ -8,6 +8,7 @@ import (
 	"reflect"
 
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // RequestDigest returns the SHA-256 digest of a request's content. The digest identifies a retried
@@ -21,7 +22,7 @@ func RequestDigest(r Request) (d [32]byte, err error) {
 	}
 	if w, ok := r.(*WithdrawRequest); ok { // The bounds are measured again on a retry.
 		cp := *w
-		cp.Bounds = policy.ExceptionBounds{}
+		cp.Bounds = record.ExceptionBounds{}
 		r = &cp
 	}
 	h := sha256.New()

@@ -13,10 +13,11 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // keyOf returns the key of the first rule of a mitigation.
-func (w *world) keyOf(id policy.MitigationID) flowspec.Key {
+func (w *world) keyOf(id record.MitigationID) flowspec.Key {
 	w.t.Helper()
 	return w.mitigation(id).Rules[0].Match.Key()
 }
@@ -37,17 +38,17 @@ func TestQuarantinedRuleIsWithheldUntilReleased(t *testing.T) {
 	// withheld and the event recorded.
 	begin := func(t *testing.T) (*world, flowspec.Key) {
 		w := finalizedWorld(t)
-		id := w.must(policy.Mitigated, reason.Started, discard("192.0.2.3/32")).Verdict.Mitigation
+		id := w.must(record.Mitigated, reason.Started, discard("192.0.2.3/32")).Verdict.Mitigation
 		key := w.keyOf(id)
 		w.asNode(func() {
-			d := w.must(policy.Mitigated, reason.RuleQuarantined, &decide.QuarantineRuleRequest{Router: "edge-1", Key: key, Said: "code 3(update message error)"})
+			d := w.must(record.Mitigated, reason.RuleQuarantined, &decide.QuarantineRuleRequest{Router: "edge-1", Key: key, Said: "code 3(update message error)"})
 			expectText(t, d.Verdict.Reason, "edge-1", "192.0.2.3/32", "code 3(", "2026-05-05T12:00:00Z", "tidegate rules release edge-1")
-			w.must(policy.Observed, reason.NothingToDo, &decide.QuarantineRuleRequest{Router: "edge-1", Key: key})
+			w.must(record.Observed, reason.NothingToDo, &decide.QuarantineRuleRequest{Router: "edge-1", Key: key})
 		})
 		got := w.s.Wanted(policy.WantedInput{LeaseUntil: 1}).Set.Withheld
 		expectEqual(t, "withheld routes", []wanted.Withheld{{Router: "edge-1", Key: key, Code: wanted.RefusedQuarantined, Why: "code 3(update message error)"}}, got)
 		h := w.mitigation(id).History
-		if last := h[len(h)-1]; last.What != policy.EventKeptOff || last.By != "member/n2" || !strings.Contains(last.Text, "edge-1") {
+		if last := h[len(h)-1]; last.What != record.EventKeptOff || last.By != "member/n2" || !strings.Contains(last.Text, "edge-1") {
 			t.Errorf("last event = %+v, want EventKeptOff by member/n2 that names edge-1", last)
 		}
 		return w, key
@@ -57,15 +58,15 @@ func TestQuarantinedRuleIsWithheldUntilReleased(t *testing.T) {
 		end  func(*world)
 	}{
 		{"released", func(w *world) {
-			w.must(policy.Ended, reason.RuleReleased, &decide.ReleaseRulesRequest{Router: "edge-1"})
+			w.must(record.Ended, reason.RuleReleased, &decide.ReleaseRulesRequest{Router: "edge-1"})
 			h := w.mitigation(1).History
-			if last := h[len(h)-1]; last.What != policy.EventLetIn || last.By != "operator/alice" {
+			if last := h[len(h)-1]; last.What != record.EventLetIn || last.By != "operator/alice" {
 				w.t.Errorf("last event = %+v, want EventLetIn by operator/alice", last)
 			}
 		}},
 		{"released by key", func(w *world) {
-			w.must(policy.Observed, reason.NothingToDo, &decide.ReleaseRulesRequest{Router: "edge-1", Key: "x"})
-			w.must(policy.Ended, reason.RuleReleased, &decide.ReleaseRulesRequest{Router: "edge-1", Key: w.keyOf(1)})
+			w.must(record.Observed, reason.NothingToDo, &decide.ReleaseRulesRequest{Router: "edge-1", Key: "x"})
+			w.must(record.Ended, reason.RuleReleased, &decide.ReleaseRulesRequest{Router: "edge-1", Key: w.keyOf(1)})
 		}},
 		{"after a day", func(w *world) {
 			w.now = w.now.Add(24*time.Hour - time.Second)
@@ -76,7 +77,7 @@ func TestQuarantinedRuleIsWithheldUntilReleased(t *testing.T) {
 			w.now = w.now.Add(time.Second)
 			w.decide(&decide.LeaseRequest{})
 		}},
-		{"the mitigation is withdrawn", func(w *world) { w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1}) }},
+		{"the mitigation is withdrawn", func(w *world) { w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1}) }},
 		{"the router is gone", func(w *world) {
 			w.decide(&decide.ApplyRequest{Documents: baseDocsWithout([]string{"edge-1"}), Prune: true})
 		}},
@@ -95,9 +96,9 @@ func TestQuarantinedRuleIsWithheldUntilReleased(t *testing.T) {
 	// Requests for an unknown rule or router change nothing, and the quarantine survives a
 	// snapshot.
 	w, key := begin(t)
-	w.must(policy.Observed, reason.NothingToDo, &decide.QuarantineRuleRequest{Router: "edge-2", Key: "x"})
-	w.must(policy.Refused, reason.Malformed, &decide.QuarantineRuleRequest{Router: "nobody", Key: key})
-	w.must(policy.Refused, reason.Malformed, &decide.ReleaseRulesRequest{Router: "nobody"})
+	w.must(record.Observed, reason.NothingToDo, &decide.QuarantineRuleRequest{Router: "edge-2", Key: "x"})
+	w.must(record.Refused, reason.Malformed, &decide.QuarantineRuleRequest{Router: "nobody", Key: key})
+	w.must(record.Refused, reason.Malformed, &decide.ReleaseRulesRequest{Router: "nobody"})
 	again, err := policy.Restore(func(yield func(policy.Record, error) bool) {
 		for r := range w.s.Records() {
 			if !yield(r, nil) {
@@ -118,12 +119,12 @@ func TestQuarantinedRuleIsWithheldUntilReleased(t *testing.T) {
 // that a release affects only the router and rule that it names.
 func TestRuleQuarantineIsPerRouter(t *testing.T) {
 	w := finalizedWorld(t)
-	w.must(policy.Mitigated, reason.Started, discard("192.0.2.3/32"))
-	w.must(policy.Mitigated, reason.Started, discard("192.0.2.9/32"))
+	w.must(record.Mitigated, reason.Started, discard("192.0.2.3/32"))
+	w.must(record.Mitigated, reason.Started, discard("192.0.2.9/32"))
 	one, two := w.keyOf(1), w.keyOf(2)
 	w.asNode(func() {
 		for _, r := range []decide.QuarantineRuleRequest{{Router: "edge-1", Key: one}, {Router: "edge-1", Key: two}, {Router: "edge-2", Key: one}} {
-			w.must(policy.Mitigated, reason.RuleQuarantined, &r)
+			w.must(record.Mitigated, reason.RuleQuarantined, &r)
 		}
 	})
 	expect := func(want ...string) {
@@ -137,9 +138,9 @@ func TestRuleQuarantineIsPerRouter(t *testing.T) {
 		}
 	}
 	expect("edge-1 one", "edge-1 two", "edge-2 one")
-	w.must(policy.Ended, reason.RuleReleased, &decide.ReleaseRulesRequest{Router: "edge-1", Key: one})
+	w.must(record.Ended, reason.RuleReleased, &decide.ReleaseRulesRequest{Router: "edge-1", Key: one})
 	expect("edge-1 two", "edge-2 one")
-	w.must(policy.Ended, reason.RuleReleased, &decide.ReleaseRulesRequest{Router: "edge-1"})
+	w.must(record.Ended, reason.RuleReleased, &decide.ReleaseRulesRequest{Router: "edge-1"})
 	expect("edge-2 one")
 }
 
@@ -152,14 +153,14 @@ func TestQuarantinedRulesAreBounded(t *testing.T) {
 		w.now = w.now.Add(time.Minute)
 		r := discard(fmt.Sprintf("198.51.100.%d/32", i))
 		r.Groups, r.Lifetime = []string{"edge"}, 12*time.Hour
-		id := w.must(policy.Mitigated, reason.Started, r).Verdict.Mitigation
+		id := w.must(record.Mitigated, reason.Started, r).Verdict.Mitigation
 		w.asNode(func() {
 			for _, router := range []string{"edge-1", "edge-2"} {
 				if full := w.s.QuarantinedRuleCount() == decide.MaxQuarantinedRules; full {
-					w.must(policy.Refused, reason.MitigationLimit, &decide.QuarantineRuleRequest{Router: router, Key: w.keyOf(id)})
+					w.must(record.Refused, reason.MitigationLimit, &decide.QuarantineRuleRequest{Router: router, Key: w.keyOf(id)})
 					continue
 				}
-				w.must(policy.Mitigated, reason.RuleQuarantined, &decide.QuarantineRuleRequest{Router: router, Key: w.keyOf(id)})
+				w.must(record.Mitigated, reason.RuleQuarantined, &decide.QuarantineRuleRequest{Router: router, Key: w.keyOf(id)})
 			}
 		})
 	}
@@ -181,7 +182,7 @@ func TestCeaseNotificationQuarantinesNoRule(t *testing.T) {
 	} {
 		t.Run(said, func(t *testing.T) {
 			w := finalizedWorld(t)
-			key := w.keyOf(w.must(policy.Mitigated, reason.Started, discard("192.0.2.3/32")).Verdict.Mitigation)
+			key := w.keyOf(w.must(record.Mitigated, reason.Started, discard("192.0.2.3/32")).Verdict.Mitigation)
 			w.asNode(func() {
 				d := w.decide(&decide.QuarantineRuleRequest{Router: "edge-1", Key: key, Said: said})
 				if blamed := d.Verdict.Reason.Code == reason.RuleQuarantined; blamed != blames {

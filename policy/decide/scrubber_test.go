@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 const (
@@ -32,15 +33,15 @@ func scrubberDoc(change ...func(*inventory.Scrubber)) *inventory.Scrubber {
 
 // healthChecks returns the leader's request after the health checks of dc1, two seconds apart, have
 // had the same result for the given duration. An empty problem means success.
-func (w *world) healthChecks(problem string, lasts time.Duration, rates ...policy.DiversionRate) *decide.ScrubberRequest {
-	return &decide.ScrubberRequest{Leading: time.Hour, Rates: rates, Checks: []policy.ScrubberCheck{
+func (w *world) healthChecks(problem string, lasts time.Duration, rates ...record.DiversionRate) *decide.ScrubberRequest {
+	return &decide.ScrubberRequest{Leading: time.Hour, Rates: rates, Checks: []record.ScrubberCheck{
 		{Name: "dc1", URL: healthURL, Problem: problem, Count: 1 + int(lasts/(2*time.Second)), Since: w.now.Add(-lasts), At: w.now},
 	}}
 }
 
 // passTimeWithChecks advances the clock by lasts, and reports that all health checks in that time
 // had the given result.
-func (w *world) passTimeWithChecks(problem string, lasts time.Duration, rates ...policy.DiversionRate) {
+func (w *world) passTimeWithChecks(problem string, lasts time.Duration, rates ...record.DiversionRate) {
 	w.t.Helper()
 	w.now = w.now.Add(lasts)
 	w.decide(w.healthChecks(problem, lasts, rates...))
@@ -49,7 +50,7 @@ func (w *world) passTimeWithChecks(problem string, lasts time.Duration, rates ..
 // failScrubber reports three failed health checks, which mark the scrubber as down.
 func (w *world) failScrubber() { w.passTimeWithChecks("timeout", 4*time.Second) }
 
-func (w *world) scrubberReport() policy.ScrubberReport {
+func (w *world) scrubberReport() record.ScrubberReport {
 	return w.s.ScrubberReport(slices.Collect(w.s.Scrubbers())[0], w.now)
 }
 
@@ -59,9 +60,9 @@ func scrubberWorld(t *testing.T, docs ...inventory.Document) *world {
 	t.Helper()
 	w := worldAt(t, policy.LevelMax, append(oneRouterDocs(100), scrubberDoc(), rtbhRouter("rtbh-1", "127.0.0.21", 100, flowspec.IPv4))...)
 	if len(docs) > 0 {
-		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: docs})
+		w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: docs})
 	}
-	w.must(policy.Mitigated, reason.Scrubbers, w.healthChecks("", 0))
+	w.must(record.Mitigated, reason.Scrubbers, w.healthChecks("", 0))
 	return w
 }
 
@@ -77,7 +78,7 @@ func scrubLadder(actions ...attack.Action) *inventory.Policy {
 func (w *world) escalateAfterMinute(rates ...flowspec.BytesPerSecond) {
 	w.t.Helper()
 	w.now = w.now.Add(time.Minute)
-	w.must(policy.Mitigated, reason.Escalated, w.escalateRequest(policy.LinkLoad{}, rates...))
+	w.must(record.Mitigated, reason.Escalated, w.escalateRequest(record.LinkLoad{}, rates...))
 }
 
 func scrub(target string) *decide.StartRequest { return startRequest(attack.Scrub("dc1"), target) }
@@ -92,27 +93,27 @@ func TestScrubberDivertsServicesButNotLinks(t *testing.T) {
 	}
 	t.Run("manual", func(t *testing.T) {
 		w := scrubberWorld(t, customer)
-		w.must(policy.Refused, reason.TargetProtected, scrub("198.51.100.4/32"))
-		w.must(policy.Refused, reason.UnknownScrubber, startRequest(attack.Scrub("other"), "198.51.100.7/32"))
-		w.must(policy.Mitigated, reason.Started, scrub("198.51.100.0/29"))
+		w.must(record.Refused, reason.TargetProtected, scrub("198.51.100.4/32"))
+		w.must(record.Refused, reason.UnknownScrubber, startRequest(attack.Scrub("other"), "198.51.100.7/32"))
+		w.must(record.Mitigated, reason.Started, scrub("198.51.100.0/29"))
 		w.expectTable("dst 198.51.100.0/30 => redirect 65001:666", "dst 198.51.100.6/31 => redirect 65001:666")
 		// A new link narrows the diversion, but a new service does not.
 		more := *customer
 		more.Links = append(slices.Clone(more.Links), inventory.Link{Prefix: pfx("198.51.100.0/31"), State: inventory.LinkInUse})
 		more.Services = append(slices.Clone(more.Services), attack.Service{Protocol: attack.ProtoTCP})
-		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&more}})
+		w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&more}})
 		w.expectTable("dst 198.51.100.2/31 => redirect 65001:666", "dst 198.51.100.6/31 => redirect 65001:666")
 		w.by = "customer/uni-a/noc"
-		w.must(policy.Refused, reason.SelfService, scrub("198.51.100.9/32"))
+		w.must(record.Refused, reason.SelfService, scrub("198.51.100.9/32"))
 	})
 	t.Run("after a discard that exempted the address", func(t *testing.T) {
 		w := scrubberWorld(t, customer, scrubLadder(attack.Action{Kind: attack.Discard}, attack.Scrub("dc1")))
 		// The discard spares 198.51.100.7, whose UDP is a service. The diversion includes it, and
 		// the discard spares it again while the scrubber is down.
-		w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.6/31"))
+		w.must(record.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.6/31"))
 		w.escalateAfterMinute(gbps)
 		w.expectTable("dst 198.51.100.6/31 => redirect 65001:666")
-		w.must(policy.Merged, reason.Repetition, signal("a", 2, attack.VectorUDPFlood, pfxs("198.51.100.6/31")))
+		w.must(record.Merged, reason.Repetition, signal("a", 2, attack.VectorUDPFlood, pfxs("198.51.100.6/31")))
 		w.failScrubber()
 		w.expectTable("dst 198.51.100.6/32 proto udp => discard")
 		w.passTimeWithChecks("", time.Minute)
@@ -125,7 +126,7 @@ func TestScrubberDivertsServicesButNotLinks(t *testing.T) {
 // failure, up to eight minutes.
 func TestMitigationFallsBackWhileScrubberIsDown(t *testing.T) {
 	w := scrubberWorld(t, scrubLadder(rateOf(1e6), attack.Scrub("dc1")))
-	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
+	w.must(record.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
 	w.escalateAfterMinute(gbps)
 	w.passTimeWithChecks("timeout", 2*time.Second) // two failed checks are tolerated
 	// scrubbedRule is the redirect, and floodRule the rate limit of the previous step. Checks with
@@ -135,14 +136,14 @@ func TestMitigationFallsBackWhileScrubberIsDown(t *testing.T) {
 		w.failScrubber()
 		w.expectTable(floodRule)
 		expectEqual(t, "text", "falls back to rate 8Mbps: scrubber dc1 is down (timeout)", w.mitigation(1).FallbackText())
-		w.must(policy.Merged, reason.Repetition, signal("a", uint64(w.index), attack.VectorUDPFlood, pfxs("198.51.100.7/32")))
+		w.must(record.Merged, reason.Repetition, signal("a", uint64(w.index), attack.VectorUDPFlood, pfxs("198.51.100.7/32")))
 		w.passTimeWithChecks("", holdDown-time.Second)
 		w.expectTable(floodRule)
 		w.now = w.now.Add(time.Second)
 		w.decide(w.healthChecks("", holdDown))
 	}
 	w.expectTable(scrubbedRule)
-	w.must(policy.Observed, reason.NothingToDo, w.healthChecks("", time.Hour))
+	w.must(record.Observed, reason.NothingToDo, w.healthChecks("", time.Hour))
 	restored(t, w.s)
 }
 
@@ -150,15 +151,15 @@ func TestMitigationFallsBackWhileScrubberIsDown(t *testing.T) {
 // without a recent health check. A new leader has CheckFreshness to produce one.
 func TestScrubberWithoutHealthCheckGetsNoTraffic(t *testing.T) {
 	w := worldAt(t, policy.LevelMax, append(oneRouterDocs(100), scrubberDoc())...)
-	expectText(t, w.must(policy.Refused, reason.ScrubberUnavailable, scrub("198.51.100.7/32")).Verdict.Reason, "unknown")
+	expectText(t, w.must(record.Refused, reason.ScrubberUnavailable, scrub("198.51.100.7/32")).Verdict.Reason, "unknown")
 	// One health check succeeds.
 	w.passTimeWithChecks("", 0)
-	w.must(policy.Mitigated, reason.Started, scrub("198.51.100.7/32"))
+	w.must(record.Mitigated, reason.Started, scrub("198.51.100.7/32"))
 	// A new leader has no results yet.
-	w.must(policy.Observed, reason.NothingToDo, &decide.ScrubberRequest{Leading: policy.CheckFreshness})
-	w.must(policy.Mitigated, reason.Scrubbers, &decide.ScrubberRequest{Leading: policy.CheckFreshness + time.Second})
+	w.must(record.Observed, reason.NothingToDo, &decide.ScrubberRequest{Leading: record.CheckFreshness})
+	w.must(record.Mitigated, reason.Scrubbers, &decide.ScrubberRequest{Leading: record.CheckFreshness + time.Second})
 	w.expectTable()
-	expectEqual(t, "state", policy.ScrubberUnknown, w.scrubberReport().State)
+	expectEqual(t, "state", record.ScrubberUnknown, w.scrubberReport().State)
 }
 
 // TestScrubberOutageDoesNotDelayEscalation checks that a mitigation escalates to its blackhole on
@@ -166,7 +167,7 @@ func TestScrubberWithoutHealthCheckGetsNoTraffic(t *testing.T) {
 // scrubber's health.
 func TestScrubberOutageDoesNotDelayEscalation(t *testing.T) {
 	w := scrubberWorld(t, scrubLadder(rateOf(1e6), attack.Scrub("dc1"), attack.Action{Kind: attack.RTBH}))
-	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
+	w.must(record.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
 	w.failScrubber()
 	// M1 passes the scrubber step and reaches the blackhole. Beside that, the routers keep the rate
 	// limit (floodRule), or the redirect (scrubbedRule) while health checks succeed.
@@ -186,34 +187,34 @@ func TestScrubberOutageDoesNotDelayEscalation(t *testing.T) {
 func TestDiversionsStayWithinScrubberCapacity(t *testing.T) {
 	w := scrubberWorld(t, scrubLadder(rateOf(1e6), attack.Scrub("dc1")))
 	for i := range 4 {
-		w.must(policy.Mitigated, reason.Mitigated, udpFloodOn(fmt.Sprint("a", i), fmt.Sprintf("198.51.100.%d/32", 10*i+1)))
+		w.must(record.Mitigated, reason.Mitigated, udpFloodOn(fmt.Sprint("a", i), fmt.Sprintf("198.51.100.%d/32", 10*i+1)))
 	}
 	// The function expect checks the scrubber's state and the IDs of the diverted mitigations.
-	expect := func(state policy.ScrubberState, diverted ...policy.MitigationID) {
+	expect := func(state record.ScrubberState, diverted ...record.MitigationID) {
 		t.Helper()
 		expectEqual(t, "state", state, w.scrubberReport().State)
 		expectEqual(t, "diverted", diverted, w.scrubberReport().Diverted)
 	}
 	// The function rates returns the attack rates of M1, M2 and so on, given in Gbps.
-	rates := func(list ...flowspec.BytesPerSecond) (out []policy.DiversionRate) {
+	rates := func(list ...flowspec.BytesPerSecond) (out []record.DiversionRate) {
 		for i, r := range list {
-			out = append(out, policy.DiversionRate{ID: policy.MitigationID(i + 1), Rate: r * gbps})
+			out = append(out, record.DiversionRate{ID: record.MitigationID(i + 1), Rate: r * gbps})
 		}
 		return out
 	}
 	// The scrubber's capacity is 10 Gbps, so the 40 Gbps of M2 do not fit.
 	w.escalateAfterMinute(5*gbps, 40*gbps, 2*gbps, gbps)
-	expect(policy.ScrubberFull, 1, 3, 4)
+	expect(record.ScrubberFull, 1, 3, 4)
 	w.passTimeWithChecks("", time.Second, rates(7, 40, 2, 1)...) // exactly the capacity
-	expect(policy.ScrubberFull, 1, 3, 4)
+	expect(record.ScrubberFull, 1, 3, 4)
 	w.passTimeWithChecks("", time.Second, rates(8.5, 40, 2, 1)...) // shedding M3 is the smallest sufficient step
-	expect(policy.ScrubberFull, 1, 4)
+	expect(record.ScrubberFull, 1, 4)
 	// All attacks would fit now, but nothing is diverted until a minute after the overload.
 	w.passTimeWithChecks("", 59*time.Second, rates(1, 1, 1, 1)...)
-	expect(policy.ScrubberFull, 1, 4)
-	w.must(policy.Refused, reason.ScrubberFull, scrub("198.51.100.99/32"))
+	expect(record.ScrubberFull, 1, 4)
+	w.must(record.Refused, reason.ScrubberFull, scrub("198.51.100.99/32"))
 	w.passTimeWithChecks("", time.Second, rates(1, 1, 1, 1)...)
-	expect(policy.ScrubberUp, 1, 2, 3, 4)
+	expect(record.ScrubberUp, 1, 2, 3, 4)
 	expectEqual(t, "load", 4*gbps, w.scrubberReport().Load)
 }
 
@@ -227,18 +228,18 @@ func TestPolicyDivertsUnfilterableFloodToScrubber(t *testing.T) {
 	// The first flood takes 8 of the scrubber's 10 Gbps, and a second report of it takes no more. A
 	// further 2 Gbps are refused, because diversions are admitted only up to 90 %.
 	w := scrubberWorld(t, first)
-	w.must(policy.Mitigated, reason.Mitigated, flood("a", "198.51.100.7/32", 8e9))
-	w.must(policy.Merged, reason.Merged, flood("twin", "198.51.100.7/32", 8e9))
+	w.must(record.Mitigated, reason.Mitigated, flood("a", "198.51.100.7/32", 8e9))
+	w.must(record.Merged, reason.Merged, flood("twin", "198.51.100.7/32", 8e9))
 	w.expectTable(scrubbedRule)
-	expectEqual(t, "state", policy.ScrubberUp, w.scrubberReport().State)
-	expectText(t, w.must(policy.Observed, reason.NoSafeRule, flood("b", "198.51.100.8/32", 2e9)).Verdict.Reason, "policy scrub was skipped", "no room")
-	expectEqual(t, "state", policy.ScrubberFull, w.scrubberReport().State)
+	expectEqual(t, "state", record.ScrubberUp, w.scrubberReport().State)
+	expectText(t, w.must(record.Observed, reason.NoSafeRule, flood("b", "198.51.100.8/32", 2e9)).Verdict.Reason, "policy scrub was skipped", "no room")
+	expectEqual(t, "state", record.ScrubberFull, w.scrubberReport().State)
 	// M1 has no earlier step to fall back to, so it ends when the scrubber fails.
 	w.failScrubber()
-	expectEqual(t, "end", policy.EndNothingLeft, w.mitigation(1).End)
-	expectText(t, w.must(policy.Observed, reason.NoSafeRule, flood("a", "198.51.100.7/32", 8e9)).Verdict.Reason, "scrubber dc1 is down")
+	expectEqual(t, "end", record.EndNothingLeft, w.mitigation(1).End)
+	expectText(t, w.must(record.Observed, reason.NoSafeRule, flood("a", "198.51.100.7/32", 8e9)).Verdict.Reason, "scrubber dc1 is down")
 	w.passTimeWithChecks("", time.Minute)
-	w.must(policy.Mitigated, reason.Mitigated, flood("a", "198.51.100.7/32", 8e9))
+	w.must(record.Mitigated, reason.Mitigated, flood("a", "198.51.100.7/32", 8e9))
 
 	t.Run("found by its match", func(t *testing.T) {
 		// The signal is not marked as inseparable, but its signature matches all legitimate
@@ -248,17 +249,17 @@ func TestPolicyDivertsUnfilterableFloodToScrubber(t *testing.T) {
 		imitation := signal("a", 1, attack.VectorUDPFlood, pfxs("198.51.100.7/32"), func(s *attack.Signal) {
 			s.Signatures = []attack.Signature{{Match: match, AttackShare: 1, LegitimateShare: 1, Measured: true}}
 		})
-		scrubberWorld(t, scaled).must(policy.Observed, reason.NoSafeRule, imitation)
+		scrubberWorld(t, scaled).must(record.Observed, reason.NoSafeRule, imitation)
 		w := scrubberWorld(t, scaled, first)
-		w.must(policy.Mitigated, reason.Mitigated, imitation)
+		w.must(record.Mitigated, reason.Mitigated, imitation)
 		w.expectTable(scrubbedRule)
 		w.failScrubber()
-		w.must(policy.Observed, reason.NoSafeRule, imitation)
+		w.must(record.Observed, reason.NoSafeRule, imitation)
 	})
 	t.Run("no other policy", func(t *testing.T) {
 		w := scrubberWorld(t, &inventory.Policy{Name: "floods", Action: attack.Scrub("dc1")})
 		w.failScrubber()
-		w.must(policy.Observed, reason.ScrubberUnavailable, udpFloodOn("a", "198.51.100.7/32"))
+		w.must(record.Observed, reason.ScrubberUnavailable, udpFloodOn("a", "198.51.100.7/32"))
 	})
 }
 
@@ -268,7 +269,7 @@ func TestManualDiversionFallsBackOrIsSuspended(t *testing.T) {
 	t.Run("falls back to what it replaced", func(t *testing.T) {
 		w := scrubberWorld(t)
 		w.startRule("dst 198.51.100.7/32 proto udp sport 53 => discard")
-		w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Action: attack.Scrub("dc1")})
+		w.must(record.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Action: attack.Scrub("dc1")})
 		for range 2 {
 			w.expectTable(scrubbedRule)
 			w.failScrubber()
@@ -279,18 +280,18 @@ func TestManualDiversionFallsBackOrIsSuspended(t *testing.T) {
 	t.Run("explains why its fallback is refused", func(t *testing.T) {
 		w := scrubberWorld(t)
 		w.startRule("dst 198.51.100.7/32 proto udp => discard")
-		w.must(policy.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Action: attack.Scrub("dc1")})
+		w.must(record.Mitigated, reason.Started, &decide.ChangeRequest{ID: 1, Action: attack.Scrub("dc1")})
 		// All UDP becomes a service, so the replaced discard can no longer be announced.
 		served := &inventory.Customer{ID: "uni-a", Official: pfxs("198.51.100.0/24"), Services: []attack.Service{{Protocol: attack.ProtoUDP}}}
-		w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{served}})
+		w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{served}})
 		w.failScrubber()
 		w.expectTable()
 		expectText(t, w.mitigation(2).Diversion.Standby, "is down", "the fallback (discard) is refused")
 	})
 	t.Run("never leaves a policy's attack without a fallback", func(t *testing.T) {
 		w := scrubberWorld(t)
-		w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
-		w.must(policy.Refused, reason.ScrubberUnavailable, &decide.ChangeRequest{ID: 1, Action: attack.Scrub("dc1"), Targets: pfxs("198.51.100.7/32", "198.51.100.9/32")})
+		w.must(record.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
+		w.must(record.Refused, reason.ScrubberUnavailable, &decide.ChangeRequest{ID: 1, Action: attack.Scrub("dc1"), Targets: pfxs("198.51.100.7/32", "198.51.100.9/32")})
 		w.expectTable(floodRule)
 	})
 	t.Run("is suspended, and others apply", func(t *testing.T) {
@@ -298,16 +299,16 @@ func TestManualDiversionFallsBackOrIsSuspended(t *testing.T) {
 		// The diversion M1 overlaps a policy's rate limit (floodRule) and a manual discard of one
 		// source (scannerRule). overlapRule repeats that discard for the host, so that it matches
 		// first.
-		w.must(policy.Mitigated, reason.Started, scrub("198.51.100.7/32"))
-		w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
+		w.must(record.Mitigated, reason.Started, scrub("198.51.100.7/32"))
+		w.must(record.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
 		w.startRule(scannerRule)
 		all := []string{overlapRule, "dst 198.51.100.7/32 proto udp => redirect 65001:666", scrubbedRule, scannerRule}
 		w.expectTable(all...)
 		w.failScrubber()
 		w.expectTable(overlapRule, floodRule, scannerRule)
 		expectEqual(t, "suspended", true, w.mitigation(1).Suspended())
-		w.must(policy.Refused, reason.ScrubberUnavailable, scrub("198.51.100.7/32"))
-		w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 1, Lifetime: 2 * time.Hour})
+		w.must(record.Refused, reason.ScrubberUnavailable, scrub("198.51.100.7/32"))
+		w.must(record.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 1, Lifetime: 2 * time.Hour})
 		w.passTimeWithChecks("", time.Minute)
 		w.expectTable(all...)
 	})
@@ -338,11 +339,11 @@ func TestActiveDiversionFollowsScrubberDocument(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := scrubberWorld(t, scrubLadder(rateOf(1e6), attack.Scrub("dc1")))
-			w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
+			w.must(record.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
 			w.escalateAfterMinute(gbps)
 			// The scrubber cannot be deleted while a policy uses it.
-			expectText(t, w.must(policy.Refused, reason.Malformed, &decide.ApplyRequest{Deletes: remove}).Verdict.Reason, "Policy/floods", "disabled: true")
-			plan := w.must(policy.Mitigated, reason.Applied, row.req).Plan
+			expectText(t, w.must(record.Refused, reason.Malformed, &decide.ApplyRequest{Deletes: remove}).Verdict.Reason, "Policy/floods", "disabled: true")
+			plan := w.must(record.Mitigated, reason.Applied, row.req).Plan
 			w.expectTable(row.rule)
 			if said := strings.Join(slices.Concat(plan.GivesUp, plan.Cautions), "\n"); !strings.Contains(said, row.plan) {
 				t.Errorf("plan = %q, want substring %q", said, row.plan)
@@ -397,17 +398,17 @@ func TestMaxOperatorLifetimeAppliesOnlyToOperators(t *testing.T) {
 	w := scrubberWorld(t, sg)
 	rule := discard("198.51.100.9/32")
 	rule.Lifetime = sg.MaxOperatorLifetime + time.Second
-	expectText(t, w.must(policy.Refused, reason.LifetimeTooLong, rule).Verdict.Reason, "max_operator_lifetime")
+	expectText(t, w.must(record.Refused, reason.LifetimeTooLong, rule).Verdict.Reason, "max_operator_lifetime")
 	rule.Lifetime = sg.MaxOperatorLifetime
-	w.must(policy.Mitigated, reason.Started, rule)
-	w.must(policy.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 1, Lifetime: 48 * time.Hour})
+	w.must(record.Mitigated, reason.Started, rule)
+	w.must(record.Mitigated, reason.Extended, &decide.ExtendRequest{ID: 1, Lifetime: 48 * time.Hour})
 	// The default max_lifetime of 24 hours applies to the policy's M2 and the customer's M3.
-	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
-	w.must(policy.Refused, reason.LifetimeTooLong, &decide.ExtendRequest{ID: 2, Lifetime: 48 * time.Hour})
+	w.must(record.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.7/32"))
+	w.must(record.Refused, reason.LifetimeTooLong, &decide.ExtendRequest{ID: 2, Lifetime: 48 * time.Hour})
 	w.by = "customer/uni-a/noc"
-	w.must(policy.Refused, reason.LifetimeTooLong, rule)
-	w.must(policy.Mitigated, reason.Started, discard("198.51.100.10/32"))
-	w.must(policy.Refused, reason.LifetimeTooLong, &decide.ExtendRequest{ID: 3, Lifetime: 48 * time.Hour})
+	w.must(record.Refused, reason.LifetimeTooLong, rule)
+	w.must(record.Mitigated, reason.Started, discard("198.51.100.10/32"))
+	w.must(record.Refused, reason.LifetimeTooLong, &decide.ExtendRequest{ID: 3, Lifetime: 48 * time.Hour})
 	// The operators' maximum may not be shorter than max_lifetime.
 	sg = inventory.DefaultSafeguards()
 	sg.MaxOperatorLifetime = time.Hour

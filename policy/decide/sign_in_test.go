@@ -8,29 +8,29 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestSignInRevocationIsScopedAndStored checks which principals a revocation applies to, how long
 // it is kept, that it survives a snapshot, and that invalid names are refused.
 func TestSignInRevocationIsScopedAndStored(t *testing.T) {
 	w := finalizedWorld(t)
-	revoke := func(name string) policy.Index {
-		w.must(policy.Ended, reason.SignInsRevoked, &decide.RevokeSignInsRequest{Name: name})
+	revoke := func(name string) record.Index {
+		w.must(record.Ended, reason.SignInsRevoked, &decide.RevokeSignInsRequest{Name: name})
 		return w.s.Index()
 	}
 	// A plain name applies to every role and ignores case. A name with a customer applies only to
 	// that customer's user. SignInsRevoked returns the log index of the revocation, or 0.
 	first := revoke("Alice")
 	customers := revoke("uni-a/bob")
-	got := map[policy.Principal]policy.Index{}
-	for _, p := range []policy.Principal{"operator/alice", "approver/ALICE;account=x", "admin/alice;token=t", "customer/uni-a/alice", "customer/uni-a/bob", "operator/bob", "viewer/carol"} {
+	got := map[record.Principal]record.Index{}
+	for _, p := range []record.Principal{"operator/alice", "approver/ALICE;account=x", "admin/alice;token=t", "customer/uni-a/alice", "customer/uni-a/bob", "operator/bob", "viewer/carol"} {
 		got[p] = w.s.SignInsRevoked(p)
 	}
-	if diff := cmp.Diff(map[policy.Principal]policy.Index{
+	if diff := cmp.Diff(map[record.Principal]record.Index{
 		"operator/alice": first, "approver/ALICE;account=x": first, "admin/alice;token=t": first, "customer/uni-a/alice": first, "customer/uni-a/bob": customers,
 		"operator/bob": 0, "viewer/carol": 0,
 	}, got); diff != "" {
@@ -40,12 +40,12 @@ func TestSignInRevocationIsScopedAndStored(t *testing.T) {
 		t.Errorf("digest after the restore (-want +got):\n%s", diff)
 	}
 	// A revocation is kept for 2 * MaxSignIn.
-	w.now = w.now.Add(policy.MaxSignIn)
+	w.now = w.now.Add(record.MaxSignIn)
 	again := revoke("carol")
 	if w.s.SignInsRevoked("operator/alice") != first {
 		t.Errorf("after MaxSignIn: SignInsRevoked(alice) = %d, want %d", w.s.SignInsRevoked("operator/alice"), first)
 	}
-	w.now = w.now.Add(2 * policy.MaxSignIn)
+	w.now = w.now.Add(2 * record.MaxSignIn)
 	revoke("dave")
 	if w.s.SignInsRevoked("operator/alice") != 0 || w.s.SignInsRevoked("viewer/carol") != again {
 		t.Errorf("after 3 * MaxSignIn: SignInsRevoked = %d for alice and %d for carol, want 0 and %d", w.s.SignInsRevoked("operator/alice"), w.s.SignInsRevoked("viewer/carol"), again)
@@ -57,16 +57,16 @@ func TestSignInRevocationIsScopedAndStored(t *testing.T) {
 	}
 }
 
-// TestSignInRevocationsAreBounded checks that a revocation is refused while policy.MaxRevocations
+// TestSignInRevocationsAreBounded checks that a revocation is refused while record.MaxRevocations
 // recent ones are stored, and is accepted once those have aged out.
 func TestSignInRevocationsAreBounded(t *testing.T) {
 	w := finalizedWorld(t)
-	for i := range policy.MaxRevocations {
-		w.must(policy.Ended, reason.SignInsRevoked, &decide.RevokeSignInsRequest{Name: fmt.Sprint("n", i)})
+	for i := range record.MaxRevocations {
+		w.must(record.Ended, reason.SignInsRevoked, &decide.RevokeSignInsRequest{Name: fmt.Sprint("n", i)})
 	}
-	w.must(policy.Refused, reason.SignInLimit, &decide.RevokeSignInsRequest{Name: "more"})
-	w.now = w.now.Add(3 * policy.MaxSignIn)
-	w.must(policy.Ended, reason.SignInsRevoked, &decide.RevokeSignInsRequest{Name: "more"})
+	w.must(record.Refused, reason.SignInLimit, &decide.RevokeSignInsRequest{Name: "more"})
+	w.now = w.now.Add(3 * record.MaxSignIn)
+	w.must(record.Ended, reason.SignInsRevoked, &decide.RevokeSignInsRequest{Name: "more"})
 }
 
 // TestApproverIsIdentifiedByAccountOrName checks when a requester and an approver count as the same
@@ -77,7 +77,7 @@ func TestApproverIsIdentifiedByAccountOrName(t *testing.T) {
 	// that the approval is refused.
 	for _, row := range []struct {
 		name         string
-		asks, answer policy.Principal
+		asks, answer record.Principal
 		code         reason.Code
 		says         string
 	}{
@@ -99,7 +99,7 @@ func TestApproverIsIdentifiedByAccountOrName(t *testing.T) {
 			sg.ApprovalAddresses = 1
 			w := newWorld(t, append(baseDocs(), sg)...)
 			w.by = row.asks
-			w.must(policy.AwaitsApproval, reason.AwaitsApproval, discard("192.0.2.3/32"))
+			w.must(record.AwaitsApproval, reason.AwaitsApproval, discard("192.0.2.3/32"))
 			w.by = row.answer
 			if d := w.decide(&decide.ApproveRequest{Mitigation: 1}); d.Verdict.Reason.Code != row.code || !strings.Contains(d.Verdict.Reason.Text, row.says) {
 				t.Errorf("verdict = %v, want %s with %q", d.Verdict, row.code, row.says)
@@ -116,12 +116,12 @@ func TestTokenCreatorAccountCannotApproveItsRequest(t *testing.T) {
 	sg.ApprovalAddresses = 1
 	w := newWorld(t, append(baseDocs(), sg)...)
 	w.by = "admin/alice;account=a1"
-	w.must(policy.Mitigated, reason.TokenMade, tokenRequest("ci"))
+	w.must(record.Mitigated, reason.TokenMade, tokenRequest("ci"))
 	w.by = "operator/ci;token=ci"
-	w.must(policy.AwaitsApproval, reason.AwaitsApproval, discard("192.0.2.3/32"))
+	w.must(record.AwaitsApproval, reason.AwaitsApproval, discard("192.0.2.3/32"))
 	w.by = "approver/ali;account=a1"
-	w.must(policy.Refused, reason.SecondPerson, &decide.ApproveRequest{Mitigation: 1})
+	w.must(record.Refused, reason.SecondPerson, &decide.ApproveRequest{Mitigation: 1})
 	w.by = "approver/alice;account=a2"
 	w.now = w.now.Add(time.Second)
-	w.must(policy.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 1})
+	w.must(record.Mitigated, reason.Approved, &decide.ApproveRequest{Mitigation: 1})
 }

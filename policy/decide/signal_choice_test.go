@@ -15,6 +15,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // docsWithSYNPolicy returns baseDocs plus the policy "syn", which discards SYN floods and is
@@ -73,7 +74,7 @@ func TestPolicySelectorsMatchAtTheirThresholds(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			w := newWorld(t, docsWithSYNPolicy(c.change)...)
 			d := w.decide(signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32"), sig))
-			if got := d.Verdict.Kind == policy.Mitigated; got != c.taken {
+			if got := d.Verdict.Kind == record.Mitigated; got != c.taken {
 				t.Fatalf("mitigated = %t, want %t: %s", got, c.taken, d.Verdict.Reason.Text)
 			}
 			if !c.taken {
@@ -98,7 +99,7 @@ func TestMitigationRecordsNearlyMatchingPolicies(t *testing.T) {
 	third.Name, third.Priority = "later", 1
 	w := newWorld(t, append(docs, &second, &third)...)
 	d := w.decide(signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32"), func(s *attack.Signal) { s.Confidence = 0.5 }))
-	want := []policy.NearMiss{
+	want := []record.NearMiss{
 		{Policy: "sure", Why: "the signal's confidence is 0.5, it asks for 0.9"},
 		{Policy: "later", Why: "it also matches, but comes later in the order of policies"},
 	}
@@ -112,13 +113,13 @@ func TestMitigationRecordsNearlyMatchingPolicies(t *testing.T) {
 func TestObserveModePolicyChangesNothing(t *testing.T) {
 	w := newWorld(t, docsWithSYNPolicy(func(p *inventory.Policy) { p.Mode = inventory.ModeObserve })...)
 	for seq := range uint64(3) {
-		d := w.must(policy.Observed, reason.PolicyObserves, signal("a", 1+seq, attack.VectorSYNFlood, pfxs("198.51.100.7/32")))
+		d := w.must(record.Observed, reason.PolicyObserves, signal("a", 1+seq, attack.VectorSYNFlood, pfxs("198.51.100.7/32")))
 		expectText(t, d.Verdict.Reason, "policy syn only observes: would have been mitigated with 1 rule")
 		if len(d.Changes) > 0 || len(d.Mitigations) > 0 {
 			t.Errorf("signal %d in observe mode: %d changes and %d mitigations, want none", 1+seq, len(d.Changes), len(d.Mitigations))
 		}
 	}
-	d := w.must(policy.Observed, reason.Drill, signal("b", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32"), func(s *attack.Signal) { s.Drill = true }))
+	d := w.must(record.Observed, reason.Drill, signal("b", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32"), func(s *attack.Signal) { s.Drill = true }))
 	expectText(t, d.Verdict.Reason, "drill: would not have been mitigated: policy syn only observes")
 }
 
@@ -142,7 +143,7 @@ func TestMatchUsesOnlySignalFieldsNamedByPolicy(t *testing.T) {
 	} {
 		t.Run(fmt.Sprint(c.on), func(t *testing.T) {
 			w := newWorld(t, docsWithSYNPolicy(func(p *inventory.Policy) { p.Vectors, p.MatchOn = []attack.Vector{attack.VectorUnknown}, c.on })...)
-			d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUnknown, pfxs("198.51.100.7/32"), sig))
+			d := w.must(record.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorUnknown, pfxs("198.51.100.7/32"), sig))
 			if got := strings.TrimPrefix(d.Mitigations[0].Variants[0].String(), "ipv4 "); got != c.want {
 				t.Errorf("match %q, want %q", got, c.want)
 			}
@@ -150,7 +151,7 @@ func TestMatchUsesOnlySignalFieldsNamedByPolicy(t *testing.T) {
 	}
 	// Six ports are too many for one match, and are split into two.
 	w := newWorld(t, docsWithSYNPolicy(func(p *inventory.Policy) { p.MaxMatches = 1 })...)
-	d := w.must(policy.Refused, reason.TooManyVariants, signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32"), func(s *attack.Signal) {
+	d := w.must(record.Refused, reason.TooManyVariants, signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32"), func(s *attack.Signal) {
 		s.DestinationPorts = ranges(1, 3, 5, 7, 9, 11)
 	}))
 	expectText(t, d.Verdict.Reason, "policy syn would need 2 matches", "its max_matches is 1")

@@ -5,11 +5,11 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestMaxCollateralRequiresEstimateOrApproval checks that a policy with max_collateral starts a
@@ -37,21 +37,21 @@ func TestMaxCollateralRequiresEstimateOrApproval(t *testing.T) {
 		name   string
 		policy *inventory.Policy
 		signal []func(*attack.Signal)
-		kind   policy.VerdictKind
+		kind   record.VerdictKind
 		text   string
 	}{
-		{"little", careful(), []func(*attack.Signal){says(attack.Estimate{Percent: 0.4})}, policy.Mitigated, ""},
-		{"too much", careful(), []func(*attack.Signal){says(attack.Estimate{Percent: 3.14})}, policy.AwaitsApproval, "may take up to 3.14 % of the legitimate traffic of customer uni-a (max_collateral of policy steps is 1 %)"},
-		{"estimate unknown", careful(), []func(*attack.Signal){says(attack.Estimate{Unknown: "the flow store did not answer"})}, policy.AwaitsApproval, "is not known: the flow store did not answer"},
-		{"no estimate", careful(), nil, policy.AwaitsApproval, "no flow store was asked"},
-		{"estimate for other rules", careful(), []func(*attack.Signal){says(attack.Estimate{Matches: []flowspec.Match{other}})}, policy.AwaitsApproval, "the rules have changed since"},
-		{"no bound", ladderPolicy(), nil, policy.Mitigated, ""},
-		{"rules that filter nothing", careful(func(p *inventory.Policy) { p.Ladder, p.Action = nil, attack.Action{Kind: attack.Mark, DSCP: 8} }), nil, policy.Mitigated, ""},
+		{"little", careful(), []func(*attack.Signal){says(attack.Estimate{Percent: 0.4})}, record.Mitigated, ""},
+		{"too much", careful(), []func(*attack.Signal){says(attack.Estimate{Percent: 3.14})}, record.AwaitsApproval, "may take up to 3.14 % of the legitimate traffic of customer uni-a (max_collateral of policy steps is 1 %)"},
+		{"estimate unknown", careful(), []func(*attack.Signal){says(attack.Estimate{Unknown: "the flow store did not answer"})}, record.AwaitsApproval, "is not known: the flow store did not answer"},
+		{"no estimate", careful(), nil, record.AwaitsApproval, "no flow store was asked"},
+		{"estimate for other rules", careful(), []func(*attack.Signal){says(attack.Estimate{Matches: []flowspec.Match{other}})}, record.AwaitsApproval, "the rules have changed since"},
+		{"no bound", ladderPolicy(), nil, record.Mitigated, ""},
+		{"rules that filter nothing", careful(func(p *inventory.Policy) { p.Ladder, p.Action = nil, attack.Action{Kind: attack.Mark, DSCP: 8} }), nil, record.Mitigated, ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			w := approvalWorld(t, tt.policy).as(detector)
 			code := reason.Mitigated
-			if tt.kind == policy.AwaitsApproval {
+			if tt.kind == record.AwaitsApproval {
 				code = reason.AwaitsApproval
 			}
 			expectText(t, w.must(tt.kind, code, signal("a", 1, dns, host, tt.signal...)).Verdict.Reason, tt.text)

@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 const botnet = "proto tcp dport 443 len 1000-1400"
@@ -64,7 +64,7 @@ func TestCollectorsShareOneRateLimit(t *testing.T) {
 			for seed := range uint64(6) {
 				random := rand.New(rand.NewPCG(seed, 1))
 				w := signatureWorld(t, nil, proposalPolicy())
-				var settled policy.MitigationID
+				var settled record.MitigationID
 				for round := range 8 {
 					for _, i := range random.Perm(len(tc.views)) {
 						w.decide(w.collectorLimit(fmt.Sprint(i), tc.views[i].megabits, tc.views[i].match))
@@ -89,8 +89,8 @@ func TestCollectorsShareOneRateLimit(t *testing.T) {
 func TestSharedRateLimitIsRevisedAsAWhole(t *testing.T) {
 	w := signatureWorld(t, nil, proposalPolicy())
 	w.decide(w.collectorLimit("a", 600, botnet))
-	w.must(policy.Merged, reason.Merged, w.collectorLimit("b", 660, botnet))
-	d := w.must(policy.Mitigated, reason.Mitigated, revised(w.collectorLimit("a", 500, botnet)))
+	w.must(record.Merged, reason.Merged, w.collectorLimit("b", 660, botnet))
+	d := w.must(record.Mitigated, reason.Mitigated, revised(w.collectorLimit("a", 500, botnet)))
 	expectEqual(t, "causes of the revised limit", 2, len(w.mitigation(d.Verdict.Mitigation).Causes))
 	// Collector a set the limit, so b may revise it only once it is a minute old.
 	w.decide(revised(w.collectorLimit("b", 800, botnet)))
@@ -111,9 +111,9 @@ func TestWithdrawalEndsAllCollectorsRulesForTheAttack(t *testing.T) {
 		w.collectorDiscard("c", attack.VectorNTPAmplification, "proto udp sport 123 len 468"),
 	}
 	for _, r := range reports {
-		w.must(policy.Mitigated, reason.Mitigated, r)
+		w.must(record.Mitigated, reason.Mitigated, r)
 	}
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+	w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 	for _, r := range reports {
 		w.decide(r)
 		w.expectRules("proto udp sport 123 len 468 => discard")
@@ -125,12 +125,12 @@ func TestWithdrawalEndsAllCollectorsRulesForTheAttack(t *testing.T) {
 func TestWithdrawalOutlastsCollectorRestart(t *testing.T) {
 	w := signatureWorld(t, nil, proposalPolicy())
 	w.decide(w.collectorLimit("0", 600, "src 20.0.0.0/16 proto tcp"))
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+	w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 	// Each restart changes the attack ID and the sources, after a pause of 2 minutes. A withdrawal
 	// applies to new IDs for 3 minutes after the last report.
 	for restart := range 3 {
 		for range 60 { // 15 minutes
-			w.must(policy.Observed, reason.StaysWithdrawn, w.collectorLimit(fmt.Sprint(restart), 600, fmt.Sprintf("src 20.%d.0.0/16 proto tcp", restart)))
+			w.must(record.Observed, reason.StaysWithdrawn, w.collectorLimit(fmt.Sprint(restart), 600, fmt.Sprintf("src 20.%d.0.0/16 proto tcp", restart)))
 			w.now = w.now.Add(15 * time.Second)
 		}
 		w.now = w.now.Add(2 * time.Minute)
@@ -147,7 +147,7 @@ func TestNewAttackAfterWithdrawalIsMitigated(t *testing.T) {
 		"the collector has ended the attack": func(w *world) *decide.SignalRequest {
 			over := end("flows-a-limit", 0)
 			over.Signal.Source = "flows"
-			w.must(policy.Ended, reason.AttackOver, over)
+			w.must(record.Ended, reason.AttackOver, over)
 			return w.collectorLimit("b", 600, botnet)
 		},
 		"the collector crashed minutes ago": func(w *world) *decide.SignalRequest {
@@ -169,10 +169,10 @@ func TestNewAttackAfterWithdrawalIsMitigated(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := signatureWorld(t, nil, proposalPolicy())
 			w.decide(w.collectorLimit("a", 600, botnet))
-			w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+			w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 			w.now = w.now.Add(time.Minute)
-			w.must(policy.Observed, reason.StaysWithdrawn, w.collectorLimit("a", 600, botnet))
-			w.must(policy.Mitigated, reason.Mitigated, next(w))
+			w.must(record.Observed, reason.StaysWithdrawn, w.collectorLimit("a", 600, botnet))
+			w.must(record.Mitigated, reason.Mitigated, next(w))
 		})
 	}
 }
@@ -196,11 +196,11 @@ func TestWithdrawalSparesOtherAttacks(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := signatureWorld(t, nil, proposalPolicy())
-			w.must(policy.Mitigated, reason.Mitigated, w.collectorDiscard("a", attack.VectorUDPFlood, "src 20.1.0.0/16 proto udp"))
-			w.must(policy.Mitigated, reason.Mitigated, other(w))
-			w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+			w.must(record.Mitigated, reason.Mitigated, w.collectorDiscard("a", attack.VectorUDPFlood, "src 20.1.0.0/16 proto udp"))
+			w.must(record.Mitigated, reason.Mitigated, other(w))
+			w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 			w.decide(other(w))
-			expectEqual(t, "phase of M2", policy.Active, w.mitigation(2).Phase)
+			expectEqual(t, "phase of M2", record.Active, w.mitigation(2).Phase)
 		})
 	}
 }
@@ -212,10 +212,10 @@ func TestBothMitigationsOfAnAttackCanBeDeclaredLegitimate(t *testing.T) {
 	w.decide(w.collectorLimit("a", 600, "proto udp len 100-200"))
 	w.decide(w.collectorDiscard("b", attack.VectorUDPFlood, "proto udp len 1100"))
 	// Withdrawing M1 also ends M2, the other collector's mitigation of the same attack.
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour})
-	w.must(policy.Observed, reason.NothingToDo, &decide.WithdrawRequest{ID: 2})
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 2, LegitimateFor: time.Hour})
-	w.must(policy.Refused, reason.MitigationOver, &decide.WithdrawRequest{ID: 1})
+	w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1, LegitimateFor: time.Hour})
+	w.must(record.Observed, reason.NothingToDo, &decide.WithdrawRequest{ID: 2})
+	w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 2, LegitimateFor: time.Hour})
+	w.must(record.Refused, reason.MitigationOver, &decide.WithdrawRequest{ID: 1})
 	expectEqual(t, "false alarm mark of M2", true, w.mitigation(2).FalseAlarm)
 	expectEqual(t, "exceptions", 2, len(slices.Collect(w.s.Exceptions(w.now))))
 }
@@ -226,12 +226,12 @@ func TestSharedRateLimitIsRevisedAfterTheAttackShrinks(t *testing.T) {
 	w := signatureWorld(t, nil, proposalPolicy())
 	hosts := []string{"198.51.100.7/32", "198.51.100.9/32", "198.51.100.11/32", "198.51.100.13/32"}
 	w.decide(onTargets(w.collectorLimit("a", 600, botnet), hosts...))
-	w.must(policy.Merged, reason.Merged, onTargets(w.collectorLimit("b", 600, botnet), hosts...))
+	w.must(record.Merged, reason.Merged, onTargets(w.collectorLimit("b", 600, botnet), hosts...))
 	w.decide(revised(onTargets(w.collectorLimit("a", 300, botnet), hosts[:3]...)))
-	expectEqual(t, "next mitigation ID while b reports four hosts", policy.MitigationID(2), w.s.NextID())
+	expectEqual(t, "next mitigation ID while b reports four hosts", record.MitigationID(2), w.s.NextID())
 
 	w.decide(onTargets(w.collectorLimit("b", 600, botnet), hosts[:3]...))
-	d := w.must(policy.Mitigated, reason.Mitigated, revised(onTargets(w.collectorLimit("a", 300, botnet), hosts[:3]...)))
+	d := w.must(record.Mitigated, reason.Mitigated, revised(onTargets(w.collectorLimit("a", 300, botnet), hosts[:3]...)))
 	expectEqual(t, "causes of the revised limit", 2, len(w.mitigation(d.Verdict.Mitigation).Causes))
 	expectEqual(t, "active mitigations", 1, w.s.ActiveCount())
 }
@@ -273,11 +273,11 @@ func TestCollectorsWithOverlappingTargetsShareOneRateLimit(t *testing.T) {
 				expectEqual(t, "active mitigations", 1, w.s.ActiveCount())
 				expectEqual(t, "destinations", fmt.Sprint(tc.all), fmt.Sprint(w.mitigation(settled-1).Cut.Pieces))
 
-				w.must(policy.Mitigated, reason.Mitigated, revised(report(0, 300)))
+				w.must(record.Mitigated, reason.Mitigated, revised(report(0, 300)))
 				expectEqual(t, "active mitigations after a revision", 1, w.s.ActiveCount())
 				expectEqual(t, "destinations after a revision", fmt.Sprint(tc.all), fmt.Sprint(w.mitigation(settled).Cut.Pieces))
 
-				w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: settled})
+				w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: settled})
 				runRounds(2)
 				w.expectRules()
 			}
@@ -293,14 +293,14 @@ func TestSharedRateLimitRespectsExceptions(t *testing.T) {
 	for name, order := range map[string][]int{"excepted target first": {0, 1}, "excepted match first": {1, 0}} {
 		t.Run(name, func(t *testing.T) {
 			w := signatureWorld(t, nil, proposalPolicy())
-			falseAlarm := w.must(policy.Mitigated, reason.Mitigated, onTargets(w.collectorLimit("old", 600, legitimate), a))
-			w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: falseAlarm.Verdict.Mitigation, LegitimateFor: 24 * time.Hour})
+			falseAlarm := w.must(record.Mitigated, reason.Mitigated, onTargets(w.collectorLimit("old", 600, legitimate), a))
+			w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: falseAlarm.Verdict.Mitigation, LegitimateFor: 24 * time.Hour})
 			w.now = w.now.Add(time.Hour)
 			// Collector 0 reports the botnet on a and b, and collector 1 the excepted match on b
 			// and c. A shared limit would apply that match to a, so they must keep two mitigations.
 			views := [][]string{{a, b}, {b, c}}
 			matches := []string{botnet, legitimate}
-			var settled policy.MitigationID
+			var settled record.MitigationID
 			for round := range 6 {
 				settled = w.s.NextID()
 				for _, i := range order {
@@ -329,14 +329,14 @@ func TestSharedRateLimitRespectsWithdrawals(t *testing.T) {
 	for name, order := range map[string][]int{"withdrawn target first": {0, 1}, "withdrawn match first": {1, 0}} {
 		t.Run(name, func(t *testing.T) {
 			w := signatureWorld(t, nil, proposalPolicy())
-			w.must(policy.Mitigated, reason.Mitigated, onTargets(w.collectorLimit("0", 600, withdrawn), a))
-			w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
-			w.must(policy.Mitigated, reason.Mitigated, onTargets(w.collectorLimit("0", 600, botnet), a))
+			w.must(record.Mitigated, reason.Mitigated, onTargets(w.collectorLimit("0", 600, withdrawn), a))
+			w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+			w.must(record.Mitigated, reason.Mitigated, onTargets(w.collectorLimit("0", 600, botnet), a))
 			// Collector 0 reports the botnet on a and b, and collector 1 the withdrawn match on b
 			// and c. A shared limit would apply that match to a, so they must keep two mitigations.
 			views := [][]string{{a, b}, {b, c}}
 			matches := []string{botnet, withdrawn}
-			var settled policy.MitigationID
+			var settled record.MitigationID
 			for round := range 6 {
 				settled = w.s.NextID()
 				for _, i := range order {

@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // quorumDocs returns baseDocs plus more and a policy for SYN floods that needs the given number of
@@ -39,35 +40,35 @@ func syn(id string, seq uint64, target string, change ...func(*attack.Signal)) *
 // have ended.
 func TestQuorumNeedsSecondDetector(t *testing.T) {
 	w := newWorld(t, quorumDocs(2)...)
-	d := w.must(policy.Observed, reason.Quorum, syn("a", 1, "198.51.100.7/32", fromDetector("flow", 0.6)))
+	d := w.must(record.Observed, reason.Quorum, syn("a", 1, "198.51.100.7/32", fromDetector("flow", 0.6)))
 	expectText(t, d.Verdict.Reason, "policy syn asks for 2 detectors, flow reports syn_flood on 198.51.100.7 so far: 1 more has to")
 	// A second report by the same detector does not count. Nor does another detector's report on a
 	// /29, of which the first has reported only one address.
-	w.must(policy.Observed, reason.Quorum, syn("b", 1, "198.51.100.7/32", fromDetector("flow", 0.6)))
-	w.must(policy.Observed, reason.Quorum, syn("c", 1, "198.51.100.0/29", fromDetector("tap", 0.5)))
+	w.must(record.Observed, reason.Quorum, syn("b", 1, "198.51.100.7/32", fromDetector("flow", 0.6)))
+	w.must(record.Observed, reason.Quorum, syn("c", 1, "198.51.100.0/29", fromDetector("tap", 0.5)))
 	// The joint confidence is 1 - (1-0.6)*(1-0.5) = 0.8.
-	d = w.must(policy.Mitigated, reason.Mitigated, syn("d", 1, "198.51.100.7/32", fromDetector("tap", 0.5)))
+	d = w.must(record.Mitigated, reason.Mitigated, syn("d", 1, "198.51.100.7/32", fromDetector("tap", 0.5)))
 	m := d.Mitigations[0]
 	expectText(t, m.Reason, "tap reports syn_flood on 198.51.100.7 of", "; flow reports it too, together they are 0.8 sure, and the policy asks for 2 detectors")
 	expectEqual(t, "causes", []string{"tap d", "flow a", "flow b"}, causesBySource(m))
 	if m.Confidence != 0.8 {
 		t.Errorf("Confidence = %v, want 0.8", m.Confidence)
 	}
-	w.must(policy.Ended, reason.AttackOver, syn("d", 2, "198.51.100.7/32", fromDetector("tap", 0), asEnd))
+	w.must(record.Ended, reason.AttackOver, syn("d", 2, "198.51.100.7/32", fromDetector("tap", 0), asEnd))
 	m = w.mitigation(1)
-	if last := m.History[len(m.History)-1]; m.Phase != policy.Active || last.What != policy.EventCauseOver || !strings.Contains(last.Text, `other causes stay: "a" of flow`) {
+	if last := m.History[len(m.History)-1]; m.Phase != record.Active || last.What != record.EventCauseOver || !strings.Contains(last.Text, `other causes stay: "a" of flow`) {
 		t.Errorf("phase = %s, last event = %+v, want Active and an EventCauseOver that names the remaining causes", phaseName(m.Phase), last)
 	}
-	w.must(policy.Ended, reason.AttackOver, syn("a", 2, "198.51.100.7/32", fromDetector("flow", 0), asEnd))
-	w.must(policy.Ended, reason.AttackOver, syn("b", 2, "198.51.100.7/32", fromDetector("flow", 0), asEnd))
-	if m := w.mitigation(1); m.Phase != policy.Over {
+	w.must(record.Ended, reason.AttackOver, syn("a", 2, "198.51.100.7/32", fromDetector("flow", 0), asEnd))
+	w.must(record.Ended, reason.AttackOver, syn("b", 2, "198.51.100.7/32", fromDetector("flow", 0), asEnd))
+	if m := w.mitigation(1); m.Phase != record.Over {
 		t.Errorf("after the last end: phase = %s, want Over", phaseName(m.Phase))
 	}
 }
 
 func asEnd(s *attack.Signal) { s.Kind = attack.SignalEnd }
 
-func causesBySource(m *policy.Mitigation) []string {
+func causesBySource(m *record.Mitigation) []string {
 	var out []string
 	for _, c := range m.Causes {
 		out = append(out, c.Source+" "+c.AttackID)
@@ -93,17 +94,17 @@ func TestQuorumCountsOnlyFreshReports(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w := newWorld(t, quorumDocs(2)...)
-			w.must(policy.Observed, reason.Quorum, syn("a", 1, "198.51.100.7/32", fromDetector("flow", 0)))
+			w.must(record.Observed, reason.Quorum, syn("a", 1, "198.51.100.7/32", fromDetector("flow", 0)))
 			w.now = w.now.Add(c.pass / 2)
 			if c.again {
-				w.must(policy.Observed, reason.Quorum, syn("a", 1, "198.51.100.7/32", fromDetector("flow", 0)))
+				w.must(record.Observed, reason.Quorum, syn("a", 1, "198.51.100.7/32", fromDetector("flow", 0)))
 			}
 			if c.over {
-				w.must(policy.Ended, reason.AttackOver, syn("a", 2, "198.51.100.7/32", fromDetector("flow", 0), asEnd))
+				w.must(record.Ended, reason.AttackOver, syn("a", 2, "198.51.100.7/32", fromDetector("flow", 0), asEnd))
 			}
 			w.now = w.now.Add(c.pass - c.pass/2)
 			d := w.decide(syn("b", 1, "198.51.100.7/32", fromDetector("tap", 0)))
-			if taken := d.Verdict.Kind == policy.Mitigated; taken != c.taken {
+			if taken := d.Verdict.Kind == record.Mitigated; taken != c.taken {
 				t.Errorf("%s: mitigated %v, want %v", d.Verdict.Reason, taken, c.taken)
 			}
 		})
@@ -114,9 +115,9 @@ func TestQuorumCountsOnlyFreshReports(t *testing.T) {
 // quarantined does not count toward the number of detectors that a policy requires.
 func TestQuorumIgnoresQuarantinedDetector(t *testing.T) {
 	w := newWorld(t, quorumDocs(2)...)
-	w.must(policy.Observed, reason.Quorum, syn("a", 1, "198.51.100.7/32", fromDetector("flow", 0)))
+	w.must(record.Observed, reason.Quorum, syn("a", 1, "198.51.100.7/32", fromDetector("flow", 0)))
 	w.decide(&decide.QuarantineRequest{Source: "flow"})
-	w.must(policy.Observed, reason.Quorum, syn("b", 1, "198.51.100.7/32", fromDetector("tap", 0)))
+	w.must(record.Observed, reason.Quorum, syn("b", 1, "198.51.100.7/32", fromDetector("tap", 0)))
 }
 
 // TestDetectorConfidencesAreCombinedByTrust checks that the confidences of several detectors are
@@ -156,7 +157,7 @@ func TestDetectorConfidencesAreCombinedByTrust(t *testing.T) {
 			}
 			w := newWorld(t, docs...)
 			first := w.decide(syn("a", 1, "198.51.100.0/24", fromDetector("flow", 0.6)))
-			if first.Verdict.Kind == policy.Mitigated {
+			if first.Verdict.Kind == record.Mitigated {
 				t.Fatalf("first report: verdict = %+v, want no mitigation yet", first.Verdict)
 			}
 			d := w.decide(syn("b", 1, "198.51.100.7/32", fromDetector("tap", 0.5)))
@@ -175,8 +176,8 @@ func TestEscalationUsesJointConfidenceOfAllCauses(t *testing.T) {
 	sig := func(id, source string, c float64) *decide.SignalRequest {
 		return signal(id, 1, attack.VectorDNSAmplification, pfxs("198.51.100.7/32"), fromDetector(source, c))
 	}
-	w.must(policy.Mitigated, reason.Mitigated, sig("a", "flow", 0.3))
-	w.must(policy.Merged, reason.Merged, sig("b", "tap", 0.3))
+	w.must(record.Mitigated, reason.Mitigated, sig("a", "flow", 0.3))
+	w.must(record.Merged, reason.Merged, sig("b", "tap", 0.3))
 	if m := w.mitigation(1); m.Confidence != 0.51 || !strings.Contains(m.History[0].Text, "the confidence is now 0.51, of 2 detectors") {
 		t.Errorf("Confidence = %v, history = %+v, want 0.51 in both", m.Confidence, m.History)
 	}
@@ -187,7 +188,7 @@ func TestEscalationUsesJointConfidenceOfAllCauses(t *testing.T) {
 		says float64
 		code reason.Code
 	}{{0.2, ""}, {0.3, reason.Escalated}} {
-		d := w.decide(&decide.EscalateRequest{Reports: []policy.AttackReport{{ID: 1, At: w.now, Confidence: c.says, Source: "tap"}}})
+		d := w.decide(&decide.EscalateRequest{Reports: []record.AttackReport{{ID: 1, At: w.now, Confidence: c.says, Source: "tap"}}})
 		if step := w.mitigation(1).Step; (step == 1) != (c.code == reason.Escalated) {
 			t.Errorf("tap reports confidence %v: step = %d (%s), want escalated = %t", c.says, step, d.Verdict.Reason, c.code == reason.Escalated)
 		}
@@ -200,10 +201,10 @@ func TestEscalationUsesJointConfidenceOfAllCauses(t *testing.T) {
 // detector that reports a different vector for the same target.
 func TestVerdictReportsDisagreeingDetector(t *testing.T) {
 	w := newWorld(t, quorumDocs(2)...)
-	w.must(policy.Mitigated, reason.Mitigated, signal("x", 1, attack.VectorUDPFlood, pfxs("198.51.100.0/28"), fromDetector("tap", 0)))
-	d := w.must(policy.Observed, reason.Quorum, syn("a", 1, "198.51.100.7/32", fromDetector("flow", 0)))
+	w.must(record.Mitigated, reason.Mitigated, signal("x", 1, attack.VectorUDPFlood, pfxs("198.51.100.0/28"), fromDetector("tap", 0)))
+	d := w.must(record.Observed, reason.Quorum, syn("a", 1, "198.51.100.7/32", fromDetector("flow", 0)))
 	expectText(t, d.Verdict.Reason, `tap reports udp_flood on 198.51.100.0/28 instead (attack "x")`)
-	d = w.must(policy.Mitigated, reason.Mitigated, syn("b", 1, "198.51.100.7/32", fromDetector("third", 0)))
+	d = w.must(record.Mitigated, reason.Mitigated, syn("b", 1, "198.51.100.7/32", fromDetector("third", 0)))
 	if !hasNote(d.Mitigations[0], `tap reports udp_flood`) {
 		t.Errorf("notes = %q, want substring \"tap reports udp_flood\"", d.Mitigations[0].Notes)
 	}
@@ -229,10 +230,10 @@ func TestUnmitigatedAttacksUseBoundedLogEntries(t *testing.T) {
 		t.Errorf("got %d log entries and %d refusals, want at most %d entries and at least 1 refusal", n, refused, 2*decide.MaxUnanswered)
 	}
 	// Other detectors are not affected.
-	w.must(policy.Observed, reason.Quorum, syn("z", 1, "198.51.100.7/32", fromDetector("tap", 0)))
+	w.must(record.Observed, reason.Quorum, syn("z", 1, "198.51.100.7/32", fromDetector("tap", 0)))
 	w.now = w.now.Add(policy.AttackWindow)
 	w.decide(&decide.LeaseRequest{}) // the leader does this about every 30 seconds
-	w.must(policy.Observed, reason.Quorum, syn("y", 1, "198.51.100.7/32", fromDetector("flow", 0)))
+	w.must(record.Observed, reason.Quorum, syn("y", 1, "198.51.100.7/32", fromDetector("flow", 0)))
 }
 
 // TestPropertyJointConfidenceMatchesFormula checks that the joint confidence is 1 minus the product
@@ -277,11 +278,11 @@ func quorumCases() []reasonCase {
 	}
 	return []reasonCase{
 		{
-			name: "one of three", docs: docs, req: syn("a", 1, "198.51.100.7/32"), kind: policy.Observed, code: reason.Quorum,
+			name: "one of three", docs: docs, req: syn("a", 1, "198.51.100.7/32"), kind: record.Observed, code: reason.Quorum,
 			text: []string{"policy syn asks for 3 detectors", "fnm-1 reports syn_flood on 198.51.100.7", "2 more have to"},
 		},
 		{
-			name: "too many", docs: docs, first: full, req: syn("a", 1, "198.51.100.7/32", fromDetector("flow", 0)), kind: policy.Refused, code: reason.TooManyUnanswered,
+			name: "too many", docs: docs, first: full, req: syn("a", 1, "198.51.100.7/32", fromDetector("flow", 0)), kind: record.Refused, code: reason.TooManyUnanswered,
 			text: []string{"flow reports 256 attacks that nothing was done about in the last 10m0s", "asks for 3 detectors"},
 		},
 	}

@@ -7,11 +7,11 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // removeLinkBlock returns an apply that removes the block lb-7, so that only the link inside it
@@ -52,17 +52,17 @@ func TestSignalDoesNotWidenAfterProtectionIsRemoved(t *testing.T) {
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
 			w := newWorld(t)
-			m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("203.0.113.0/27"))).Mitigations[0]
+			m := w.must(record.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("203.0.113.0/27"))).Mitigations[0]
 			if diff := cmp.Diff(half, m.Cut.Pieces, comparePrefixes()); diff != "" {
 				t.Fatalf("destinations (-want +got):\n%s", diff)
 			}
-			w.must(policy.Mitigated, reason.Applied, removeLinkBlock())
+			w.must(record.Mitigated, reason.Applied, removeLinkBlock())
 			if d := w.decide(row.update); d.Verdict.Reason.Code != row.code {
 				t.Fatalf("reason = %s (%s), want %s", d.Verdict.Reason.Code, d.Verdict.Reason.Text, row.code)
 			}
 			att, _ := w.s.Attack("fnm-1", "a")
 			now := w.mitigation(att.Mitigation)
-			if diff := cmp.Diff(pfxs(row.pieces...), now.Cut.Pieces, comparePrefixes()); diff != "" || now.Phase != policy.Active {
+			if diff := cmp.Diff(pfxs(row.pieces...), now.Cut.Pieces, comparePrefixes()); diff != "" || now.Phase != record.Active {
 				t.Errorf("phase = %s, want Active; pieces (-want +got):\n%s", phaseName(now.Phase), diff)
 			}
 		})
@@ -70,8 +70,8 @@ func TestSignalDoesNotWidenAfterProtectionIsRemoved(t *testing.T) {
 	t.Run("a new attack covers the unprotected space", func(t *testing.T) {
 		w := newWorld(t)
 		w.decide(signal("a", 1, dns, pfxs("203.0.113.0/27")))
-		w.must(policy.Mitigated, reason.Applied, removeLinkBlock())
-		m := w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("203.0.113.0/27"))).Mitigations[0]
+		w.must(record.Mitigated, reason.Applied, removeLinkBlock())
+		m := w.must(record.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("203.0.113.0/27"))).Mitigations[0]
 		if diff := cmp.Diff(pfxs("203.0.113.0/30", "203.0.113.8/29", "203.0.113.16/28"), m.Cut.Pieces, comparePrefixes()); diff != "" {
 			t.Errorf("destinations (-want +got):\n%s", diff)
 		}
@@ -83,8 +83,8 @@ func TestSignalDoesNotWidenAfterProtectionIsRemoved(t *testing.T) {
 func TestAttackNarrowingToDroppedPrefixIsMitigated(t *testing.T) {
 	// Twelve protected addresses split the /24 into more than the 32 permitted destinations.
 	w := newWorld(t, baseDocsWithout(nil, scatteredBlock("198.51.100.", 6, 12))...)
-	m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/24"))).Mitigations[0]
-	d := w.must(policy.Mitigated, reason.Mitigated, signal("a", 2, dns, m.Cut.Unprotected[:1]))
+	m := w.must(record.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/24"))).Mitigations[0]
+	d := w.must(record.Mitigated, reason.Mitigated, signal("a", 2, dns, m.Cut.Unprotected[:1]))
 	if diff := cmp.Diff(m.Cut.Unprotected[:1], d.Mitigations[0].Cut.Pieces, comparePrefixes()); diff != "" {
 		t.Errorf("destinations (-want +got):\n%s", diff)
 	}
@@ -95,9 +95,9 @@ func TestAttackNarrowingToDroppedPrefixIsMitigated(t *testing.T) {
 func TestWithdrawnTargetsStayExcludedFromAttack(t *testing.T) {
 	w := newWorld(t)
 	w.decide(signal("a", 1, dns, pfxs("198.51.100.7/32")))
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
-	w.must(policy.Observed, reason.StaysWithdrawn, signal("a", 2, dns, pfxs("198.51.100.7/32")))
-	m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 3, dns, pfxs("198.51.100.7/32", "198.51.100.9/32"))).Mitigations[0]
+	w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+	w.must(record.Observed, reason.StaysWithdrawn, signal("a", 2, dns, pfxs("198.51.100.7/32")))
+	m := w.must(record.Mitigated, reason.Mitigated, signal("a", 3, dns, pfxs("198.51.100.7/32", "198.51.100.9/32"))).Mitigations[0]
 	if diff := cmp.Diff(pfxs("198.51.100.9/32"), m.Cut.Pieces, comparePrefixes()); diff != "" || len(m.Rules) != len(m.Variants) {
 		t.Errorf("the mitigation has %d rules, want %d (one per variant); destinations (-want +got):\n%s", len(m.Rules), len(m.Variants), diff)
 	}
@@ -109,17 +109,17 @@ func TestWithdrawnTargetsStayExcludedFromAttack(t *testing.T) {
 	}
 	// The target stays excluded when the attack is repeated, gains a target, or widens to a prefix
 	// around it.
-	w.must(policy.Merged, reason.Repetition, signal("a", 4, dns, pfxs("198.51.100.7/32", "198.51.100.9/32")))
-	m = w.must(policy.Mitigated, reason.Mitigated, signal("a", 5, dns, pfxs("198.51.100.7/32", "198.51.100.9/32", "198.51.100.11/32"))).Mitigations[0]
+	w.must(record.Merged, reason.Repetition, signal("a", 4, dns, pfxs("198.51.100.7/32", "198.51.100.9/32")))
+	m = w.must(record.Mitigated, reason.Mitigated, signal("a", 5, dns, pfxs("198.51.100.7/32", "198.51.100.9/32", "198.51.100.11/32"))).Mitigations[0]
 	if diff := cmp.Diff(pfxs("198.51.100.9/32", "198.51.100.11/32"), m.Cut.Pieces, comparePrefixes()); diff != "" {
 		t.Errorf("with a third target: pieces (-want +got):\n%s", diff)
 	}
-	m = w.must(policy.Mitigated, reason.Mitigated, signal("a", 6, dns, pfxs("198.51.100.0/28"))).Mitigations[0]
+	m = w.must(record.Mitigated, reason.Mitigated, signal("a", 6, dns, pfxs("198.51.100.0/28"))).Mitigations[0]
 	if diff := cmp.Diff(pfxs("198.51.100.0/30", "198.51.100.4/31", "198.51.100.6/32", "198.51.100.8/29"), m.Cut.Pieces, comparePrefixes()); diff != "" {
 		t.Errorf("with a covering prefix: pieces (-want +got):\n%s", diff)
 	}
 	// The withdrawal does not apply to a different attack.
-	w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.7/32")))
+	w.must(record.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.7/32")))
 }
 
 // TestExpiredMitigationIsNotRenewed checks that a renewal that arrives at a mitigation's expiry
@@ -129,8 +129,8 @@ func TestExpiredMitigationIsNotRenewed(t *testing.T) {
 	w.decide(signal("a", 1, dns, pfxs("198.51.100.7/32")))
 	// The lifetime of the policy "amplification" is 30 minutes.
 	w.now = noon().Add(30 * time.Minute)
-	w.must(policy.Observed, reason.NothingToDo, &decide.RenewRequest{IDs: []policy.MitigationID{1}})
-	w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
+	w.must(record.Observed, reason.NothingToDo, &decide.RenewRequest{IDs: []record.MitigationID{1}})
+	w.must(record.Ended, reason.Expired, &decide.ExpireRequest{})
 }
 
 // TestRenewalStoresNewerSequenceNumbers checks that a renewal stores the sequence number and digest
@@ -141,13 +141,13 @@ func TestRenewalStoresNewerSequenceNumbers(t *testing.T) {
 	w.decide(signal("b", 5, dns, pfxs("198.51.100.7/32")))
 	w.decide(signal("c", 5, dns, pfxs("198.51.100.9/32")))
 	w.now = noon().Add(20 * time.Minute)
-	heard := func(id string, seq uint64) policy.Attack {
-		return policy.Attack{Source: "fnm-1", AttackID: id, Seq: seq, Digest: [32]byte{9}}
+	heard := func(id string, seq uint64) record.Attack {
+		return record.Attack{Source: "fnm-1", AttackID: id, Seq: seq, Digest: [32]byte{9}}
 	}
 	// Only M1, for the attacks a and b, is renewed. The number of b is older than the stored one, c
 	// belongs to M2, and x is unknown.
-	d := w.must(policy.Mitigated, reason.Renewed, &decide.RenewRequest{
-		IDs: []policy.MitigationID{1}, Attacks: []policy.Attack{heard("a", 7), heard("b", 4), heard("c", 7), heard("x", 7)},
+	d := w.must(record.Mitigated, reason.Renewed, &decide.RenewRequest{
+		IDs: []record.MitigationID{1}, Attacks: []record.Attack{heard("a", 7), heard("b", 4), heard("c", 7), heard("x", 7)},
 	})
 	if len(d.Changes) != 2 {
 		t.Errorf("the renewal made %d changes, want 2: the mitigation and one attack", len(d.Changes))
@@ -158,5 +158,5 @@ func TestRenewalStoresNewerSequenceNumbers(t *testing.T) {
 		}
 	}
 	// An end with number 6 is now older than the stored 7.
-	w.must(policy.Observed, reason.Stale, end("a", 6))
+	w.must(record.Observed, reason.Stale, end("a", 6))
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // docsWithSafeguards returns baseDocs plus safeguardsWith(change).
@@ -72,58 +73,58 @@ func permissionCases() []reasonCase {
 	narrow := docsWithSafeguards(func(d *inventory.Safeguards) { d.Widest.Discard = inventory.Widths{IPv4: 25, IPv6: 64} })
 	ten := withoutAggregation(docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxMitigations, d.SourceShare = 10, 0 }))
 	return []reasonCase{
-		{name: "freeze", req: freeze[0], kind: policy.Mitigated, code: reason.Frozen, text: []string{"2026-05-04T13:00:00Z"}},
-		{name: "freeze again", first: freeze, req: &decide.FreezeRequest{}, kind: policy.Mitigated, code: reason.Frozen, text: []string{"until it is unfrozen", "replaces the freeze"}},
-		{name: "freeze with a negative duration", req: &decide.FreezeRequest{Duration: -1}, kind: policy.Refused, code: reason.Malformed, text: []string{"duration"}},
-		{name: "while frozen", first: freeze, req: one, kind: policy.Observed, code: reason.Frozen, text: []string{"operator/alice", "ticket 4711", "manually", "unfreeze"}},
-		{name: "by hand while frozen", first: freeze, req: discard("192.0.2.3/32"), kind: policy.Mitigated, code: reason.Started},
-		{name: "unfreeze", first: freeze, req: &decide.UnfreezeRequest{}, kind: policy.Ended, code: reason.Unfrozen, text: []string{"operator/alice"}},
-		{name: "unfreeze what is not frozen", req: &decide.UnfreezeRequest{}, kind: policy.Observed, code: reason.NothingToDo},
-		{name: "withdraw all and freeze", first: dnsSignals(2), req: &decide.WithdrawAllRequest{Freeze: true}, kind: policy.Ended, code: reason.Withdrawn, text: []string{"2 mitigations are withdrawn", "frozen"}},
-		{name: "freeze for one customer", req: &decide.WithdrawAllRequest{Freeze: true, Customer: "uni-a"}, kind: policy.Refused, code: reason.Malformed, text: []string{"all customers"}},
+		{name: "freeze", req: freeze[0], kind: record.Mitigated, code: reason.Frozen, text: []string{"2026-05-04T13:00:00Z"}},
+		{name: "freeze again", first: freeze, req: &decide.FreezeRequest{}, kind: record.Mitigated, code: reason.Frozen, text: []string{"until it is unfrozen", "replaces the freeze"}},
+		{name: "freeze with a negative duration", req: &decide.FreezeRequest{Duration: -1}, kind: record.Refused, code: reason.Malformed, text: []string{"duration"}},
+		{name: "while frozen", first: freeze, req: one, kind: record.Observed, code: reason.Frozen, text: []string{"operator/alice", "ticket 4711", "manually", "unfreeze"}},
+		{name: "by hand while frozen", first: freeze, req: discard("192.0.2.3/32"), kind: record.Mitigated, code: reason.Started},
+		{name: "unfreeze", first: freeze, req: &decide.UnfreezeRequest{}, kind: record.Ended, code: reason.Unfrozen, text: []string{"operator/alice"}},
+		{name: "unfreeze what is not frozen", req: &decide.UnfreezeRequest{}, kind: record.Observed, code: reason.NothingToDo},
+		{name: "withdraw all and freeze", first: dnsSignals(2), req: &decide.WithdrawAllRequest{Freeze: true}, kind: record.Ended, code: reason.Withdrawn, text: []string{"2 mitigations are withdrawn", "frozen"}},
+		{name: "freeze for one customer", req: &decide.WithdrawAllRequest{Freeze: true, Customer: "uni-a"}, kind: record.Refused, code: reason.Malformed, text: []string{"all customers"}},
 
-		{name: "quarantine", first: dnsSignals(1), req: quarantine[0], kind: policy.Mitigated, code: reason.SourceQuarantined, text: []string{"fnm-1", "until it is released", "1 active mitigation"}},
-		{name: "quarantine of an unknown detector", req: &decide.QuarantineRequest{Source: "fmn-1"}, kind: policy.Mitigated, code: reason.SourceQuarantined, text: []string{"no detector of that name is known from any document or signal", "release fmn-1"}},
-		{name: "quarantine with an invalid name", req: &decide.QuarantineRequest{Source: "a b"}, kind: policy.Refused, code: reason.Malformed, text: []string{"source"}},
-		{name: "quarantined already", first: quarantine, req: &decide.QuarantineRequest{Source: "fnm-1", Automatic: true}, kind: policy.Observed, code: reason.NothingToDo},
-		{name: "in quarantine", first: quarantine, req: one, kind: policy.Observed, code: reason.SourceQuarantined, text: []string{"fnm-1", "operator/alice", "ticket 4711"}},
-		{name: "another one in quarantine", first: []decide.Request{&decide.QuarantineRequest{Source: "fnm-2"}}, req: one, kind: policy.Mitigated, code: reason.Mitigated},
-		{name: "drill in quarantine", first: quarantine, req: signal("a", 1, dns, pfxs("192.0.2.3/32"), func(s *attack.Signal) { s.Drill = true }), kind: policy.Observed, code: reason.Drill, text: []string{"would not have been mitigated", "fnm-1 is in quarantine"}},
-		{name: "release", first: quarantine, req: &decide.ReleaseRequest{Source: "fnm-1"}, kind: policy.Ended, code: reason.SourceReleased},
-		{name: "release of a detector that is not quarantined", req: &decide.ReleaseRequest{Source: "x"}, kind: policy.Observed, code: reason.NothingToDo},
+		{name: "quarantine", first: dnsSignals(1), req: quarantine[0], kind: record.Mitigated, code: reason.SourceQuarantined, text: []string{"fnm-1", "until it is released", "1 active mitigation"}},
+		{name: "quarantine of an unknown detector", req: &decide.QuarantineRequest{Source: "fmn-1"}, kind: record.Mitigated, code: reason.SourceQuarantined, text: []string{"no detector of that name is known from any document or signal", "release fmn-1"}},
+		{name: "quarantine with an invalid name", req: &decide.QuarantineRequest{Source: "a b"}, kind: record.Refused, code: reason.Malformed, text: []string{"source"}},
+		{name: "quarantined already", first: quarantine, req: &decide.QuarantineRequest{Source: "fnm-1", Automatic: true}, kind: record.Observed, code: reason.NothingToDo},
+		{name: "in quarantine", first: quarantine, req: one, kind: record.Observed, code: reason.SourceQuarantined, text: []string{"fnm-1", "operator/alice", "ticket 4711"}},
+		{name: "another one in quarantine", first: []decide.Request{&decide.QuarantineRequest{Source: "fnm-2"}}, req: one, kind: record.Mitigated, code: reason.Mitigated},
+		{name: "drill in quarantine", first: quarantine, req: signal("a", 1, dns, pfxs("192.0.2.3/32"), func(s *attack.Signal) { s.Drill = true }), kind: record.Observed, code: reason.Drill, text: []string{"would not have been mitigated", "fnm-1 is in quarantine"}},
+		{name: "release", first: quarantine, req: &decide.ReleaseRequest{Source: "fnm-1"}, kind: record.Ended, code: reason.SourceReleased},
+		{name: "release of a detector that is not quarantined", req: &decide.ReleaseRequest{Source: "x"}, kind: record.Observed, code: reason.NothingToDo},
 
-		{name: "manual", docs: docsWithSoloC(func(c *inventory.Customer) { c.Mitigation = inventory.ConsentManual }), req: one, kind: policy.Observed, code: reason.CustomerOptedOut, text: []string{"solo-c", "manual", "noc@solo.example"}},
-		{name: "manual, by hand", docs: docsWithSoloC(func(c *inventory.Customer) { c.Mitigation = inventory.ConsentManual }), req: discard("192.0.2.3/32"), kind: policy.Mitigated, code: reason.Started},
-		{name: "none", docs: docsWithSoloC(func(c *inventory.Customer) { c.Mitigation = inventory.ConsentNone }), req: one, kind: policy.Observed, code: reason.CustomerOptedOut},
-		{name: "none, by hand", docs: docsWithSoloC(func(c *inventory.Customer) { c.Mitigation = inventory.ConsentNone }), req: discard("192.0.2.3/32"), kind: policy.Refused, code: reason.CustomerOptedOut, text: []string{"solo-c", "noc@solo.example", "mitigation: auto"}},
-		{name: "one vector by hand", docs: docsWithSoloC(func(c *inventory.Customer) { c.ManualVectors = []attack.Vector{dns} }), req: one, kind: policy.Observed, code: reason.CustomerOptedOut, text: []string{"dns_amplification"}},
-		{name: "another vector", docs: docsWithSoloC(func(c *inventory.Customer) { c.ManualVectors = []attack.Vector{attack.VectorUDPFlood} }), req: one, kind: policy.Mitigated, code: reason.Mitigated},
+		{name: "manual", docs: docsWithSoloC(func(c *inventory.Customer) { c.Mitigation = inventory.ConsentManual }), req: one, kind: record.Observed, code: reason.CustomerOptedOut, text: []string{"solo-c", "manual", "noc@solo.example"}},
+		{name: "manual, by hand", docs: docsWithSoloC(func(c *inventory.Customer) { c.Mitigation = inventory.ConsentManual }), req: discard("192.0.2.3/32"), kind: record.Mitigated, code: reason.Started},
+		{name: "none", docs: docsWithSoloC(func(c *inventory.Customer) { c.Mitigation = inventory.ConsentNone }), req: one, kind: record.Observed, code: reason.CustomerOptedOut},
+		{name: "none, by hand", docs: docsWithSoloC(func(c *inventory.Customer) { c.Mitigation = inventory.ConsentNone }), req: discard("192.0.2.3/32"), kind: record.Refused, code: reason.CustomerOptedOut, text: []string{"solo-c", "noc@solo.example", "mitigation: auto"}},
+		{name: "one vector by hand", docs: docsWithSoloC(func(c *inventory.Customer) { c.ManualVectors = []attack.Vector{dns} }), req: one, kind: record.Observed, code: reason.CustomerOptedOut, text: []string{"dns_amplification"}},
+		{name: "another vector", docs: docsWithSoloC(func(c *inventory.Customer) { c.ManualVectors = []attack.Vector{attack.VectorUDPFlood} }), req: one, kind: record.Mitigated, code: reason.Mitigated},
 
-		{name: "wider than its action may be", docs: narrow, req: wide, kind: policy.Refused, code: reason.TooWide, text: []string{"203.0.112.0/24", "/25", "discard"}},
-		{name: "wider, by hand", docs: narrow, req: discard("203.0.112.0/24"), kind: policy.Refused, code: reason.TooWide},
-		{name: "wider in IPv6", docs: narrow, req: discard("2001:db8:100::/63"), kind: policy.Refused, code: reason.TooWide, text: []string{"/64"}},
-		{name: "as wide with another action", docs: narrow, req: limit(1e6, "203.0.112.0/24"), kind: policy.Mitigated, code: reason.Started},
-		{name: "below the floor", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MinConfidence.Discard = 0.7 }), req: unsure, kind: policy.Observed, code: reason.LowConfidence, text: []string{"0.7", "0.6", "min_confidence", "discard"}},
-		{name: "at the floor", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MinConfidence.Discard = 0.6 }), req: unsure, kind: policy.Mitigated, code: reason.Mitigated},
+		{name: "wider than its action may be", docs: narrow, req: wide, kind: record.Refused, code: reason.TooWide, text: []string{"203.0.112.0/24", "/25", "discard"}},
+		{name: "wider, by hand", docs: narrow, req: discard("203.0.112.0/24"), kind: record.Refused, code: reason.TooWide},
+		{name: "wider in IPv6", docs: narrow, req: discard("2001:db8:100::/63"), kind: record.Refused, code: reason.TooWide, text: []string{"/64"}},
+		{name: "as wide with another action", docs: narrow, req: limit(1e6, "203.0.112.0/24"), kind: record.Mitigated, code: reason.Started},
+		{name: "below the floor", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MinConfidence.Discard = 0.7 }), req: unsure, kind: record.Observed, code: reason.LowConfidence, text: []string{"0.7", "0.6", "min_confidence", "discard"}},
+		{name: "at the floor", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MinConfidence.Discard = 0.6 }), req: unsure, kind: record.Mitigated, code: reason.Mitigated},
 
-		{name: "reserved for operators", docs: ten, first: dnsSignals(8), req: one, kind: policy.Refused, code: reason.OperatorShare, text: []string{"8 active mitigations of at most 10", "last 2 (20 %)", "manually", "max_mitigations"}},
-		{name: "an operator uses the reserve", docs: ten, first: dnsSignals(8), req: discard("192.0.2.3/32"), kind: policy.Mitigated, code: reason.Started},
-		{name: "a small budget has no reserve", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxMitigations, d.SourceShare = 4, 0 }), first: dnsSignals(3), req: one, kind: policy.Mitigated, code: reason.Mitigated},
-		{name: "a customer's rule quota", docs: singleDetectorDocs(func(c *inventory.Customer) { c.MaxRules = 5 }), first: []decide.Request{signal("b", 1, dns, pfxs("192.0.2.9/32")), signal("c", 1, dns, pfxs("192.0.2.8/32"))}, req: one, kind: policy.Refused, code: reason.CustomerQuota, text: []string{"customer solo-c", "4 rules of at most 5", "2 more", "max_rules"}},
-		{name: "operator reserve of a customer's rule quota", docs: singleDetectorDocs(func(c *inventory.Customer) { c.MaxRules = 6 }), first: []decide.Request{signal("b", 1, dns, pfxs("192.0.2.9/32")), signal("c", 1, dns, pfxs("192.0.2.8/32"))}, req: one, kind: policy.Refused, code: reason.OperatorShare, text: []string{"customer solo-c", "4 rules of at most 6"}},
-		{name: "all rules", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxRules = 1 }), req: one, kind: policy.Refused, code: reason.MitigationLimit, text: []string{"the cluster has 0 rules of at most 1", "2 more", "max_rules in the safeguards"}},
-		{name: "source share is used up", docs: synDiscardDocs(func(d *inventory.Safeguards) { d.MaxMitigations = 10 }), first: synSignals(4), req: synSignals(5)[4], kind: policy.Refused, code: reason.SourceShare, text: []string{"fnm-1", "4 active mitigations", "may have 4", "50 %"}},
-		{name: "low-risk rules beyond the source share", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxMitigations = 10 }), first: dnsSignals(4), req: one, kind: policy.Mitigated, code: reason.Mitigated},
-		{name: "another detector's share", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxMitigations = 10 }), first: dnsSignals(4), req: signal("a", 1, dns, pfxs("192.0.2.3/32"), fromSecondDetector), kind: policy.Mitigated, code: reason.Mitigated},
+		{name: "reserved for operators", docs: ten, first: dnsSignals(8), req: one, kind: record.Refused, code: reason.OperatorShare, text: []string{"8 active mitigations of at most 10", "last 2 (20 %)", "manually", "max_mitigations"}},
+		{name: "an operator uses the reserve", docs: ten, first: dnsSignals(8), req: discard("192.0.2.3/32"), kind: record.Mitigated, code: reason.Started},
+		{name: "a small budget has no reserve", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxMitigations, d.SourceShare = 4, 0 }), first: dnsSignals(3), req: one, kind: record.Mitigated, code: reason.Mitigated},
+		{name: "a customer's rule quota", docs: singleDetectorDocs(func(c *inventory.Customer) { c.MaxRules = 5 }), first: []decide.Request{signal("b", 1, dns, pfxs("192.0.2.9/32")), signal("c", 1, dns, pfxs("192.0.2.8/32"))}, req: one, kind: record.Refused, code: reason.CustomerQuota, text: []string{"customer solo-c", "4 rules of at most 5", "2 more", "max_rules"}},
+		{name: "operator reserve of a customer's rule quota", docs: singleDetectorDocs(func(c *inventory.Customer) { c.MaxRules = 6 }), first: []decide.Request{signal("b", 1, dns, pfxs("192.0.2.9/32")), signal("c", 1, dns, pfxs("192.0.2.8/32"))}, req: one, kind: record.Refused, code: reason.OperatorShare, text: []string{"customer solo-c", "4 rules of at most 6"}},
+		{name: "all rules", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxRules = 1 }), req: one, kind: record.Refused, code: reason.MitigationLimit, text: []string{"the cluster has 0 rules of at most 1", "2 more", "max_rules in the safeguards"}},
+		{name: "source share is used up", docs: synDiscardDocs(func(d *inventory.Safeguards) { d.MaxMitigations = 10 }), first: synSignals(4), req: synSignals(5)[4], kind: record.Refused, code: reason.SourceShare, text: []string{"fnm-1", "4 active mitigations", "may have 4", "50 %"}},
+		{name: "low-risk rules beyond the source share", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxMitigations = 10 }), first: dnsSignals(4), req: one, kind: record.Mitigated, code: reason.Mitigated},
+		{name: "another detector's share", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxMitigations = 10 }), first: dnsSignals(4), req: signal("a", 1, dns, pfxs("192.0.2.3/32"), fromSecondDetector), kind: record.Mitigated, code: reason.Mitigated},
 
-		{name: "too many in a minute", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxStartsPerMinute, d.MaxStartsPerMinutePerSource = 3, 0 }), first: dnsSignals(3), req: one, kind: policy.Retry, code: reason.StartRate, text: []string{"3 mitigations", "1m0s", "max_starts_per_minute"}},
-		{name: "too many of one source", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxStartsPerMinutePerSource = 3 }), first: dnsSignals(3), req: one, kind: policy.Retry, code: reason.StartRate, text: []string{"fnm-1", "per_source"}},
-		{name: "another source", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxStartsPerMinutePerSource = 3 }), first: dnsSignals(3), req: signal("a", 1, dns, pfxs("192.0.2.3/32"), fromSecondDetector), kind: policy.Mitigated, code: reason.Mitigated},
-		{name: "too many rules in a minute", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxRulesPerMinute = 5 }), first: dnsSignals(2), req: one, kind: policy.Retry, code: reason.StartRate, text: []string{"4 rules", "2 more", "max_rules_per_minute"}},
-		{name: "too many, by hand", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxStartsPerMinute, d.MaxStartsPerMinutePerSource = 3, 0 }), first: dnsSignals(3), req: discard("192.0.2.3/32"), kind: policy.Mitigated, code: reason.Started},
+		{name: "too many in a minute", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxStartsPerMinute, d.MaxStartsPerMinutePerSource = 3, 0 }), first: dnsSignals(3), req: one, kind: record.Retry, code: reason.StartRate, text: []string{"3 mitigations", "1m0s", "max_starts_per_minute"}},
+		{name: "too many of one source", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxStartsPerMinutePerSource = 3 }), first: dnsSignals(3), req: one, kind: record.Retry, code: reason.StartRate, text: []string{"fnm-1", "per_source"}},
+		{name: "another source", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxStartsPerMinutePerSource = 3 }), first: dnsSignals(3), req: signal("a", 1, dns, pfxs("192.0.2.3/32"), fromSecondDetector), kind: record.Mitigated, code: reason.Mitigated},
+		{name: "too many rules in a minute", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxRulesPerMinute = 5 }), first: dnsSignals(2), req: one, kind: record.Retry, code: reason.StartRate, text: []string{"4 rules", "2 more", "max_rules_per_minute"}},
+		{name: "too many, by hand", docs: docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxStartsPerMinute, d.MaxStartsPerMinutePerSource = 3, 0 }), first: dnsSignals(3), req: discard("192.0.2.3/32"), kind: record.Mitigated, code: reason.Started},
 		{
 			name: "too many of a policy within an hour", docs: docsWithSYNPolicy(func(p *inventory.Policy) { p.MaxPerHour = 1 }), first: []decide.Request{signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.8/32"))},
-			req: signal("b", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32")), kind: policy.Retry, code: reason.StartRate, text: []string{"policy syn", "1h0m0s", "max_per_hour"},
+			req: signal("b", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32")), kind: record.Retry, code: reason.StartRate, text: []string{"policy syn", "1h0m0s", "max_per_hour"},
 		},
 	}
 }
@@ -151,7 +152,7 @@ func restored(t *testing.T, s *policy.State) *policy.State {
 // steps, but not merges and ends, and that it expires after its duration.
 func TestFreezeBlocksStartsAndEscalations(t *testing.T) {
 	w := ladderWorld(t)
-	w.must(policy.Mitigated, reason.Frozen, &decide.FreezeRequest{Duration: 10 * time.Minute})
+	w.must(record.Mitigated, reason.Frozen, &decide.FreezeRequest{Duration: 10 * time.Minute})
 	w.s = restored(t, w.s)
 
 	// A due step is not taken, and the refusal is recorded once.
@@ -161,18 +162,18 @@ func TestFreezeBlocksStartsAndEscalations(t *testing.T) {
 	if m.Step != 0 || m.Blocked.Code != reason.Frozen || len(m.History) != 1 {
 		t.Fatalf("step = %d, Blocked = %+v, history = %+v, want step 0, Frozen and 1 event", m.Step, m.Blocked, m.History)
 	}
-	w.must(policy.Observed, reason.NothingToDo, w.escalateM1(time.Second, 1))
+	w.must(record.Observed, reason.NothingToDo, w.escalateM1(time.Second, 1))
 	// A further cause changes no routes and is accepted, and so is a repetition.
-	w.must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
-	w.must(policy.Merged, reason.Repetition, signal("a", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
+	w.must(record.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
+	w.must(record.Merged, reason.Repetition, signal("a", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
 	// An attack that grows keeps its mitigation, but gets no wider one.
-	d := w.must(policy.Observed, reason.Frozen, signal("a", 2, dns, pfxs("198.51.100.0/28"), withConfidence(0.9)))
+	d := w.must(record.Observed, reason.Frozen, signal("a", 2, dns, pfxs("198.51.100.0/28"), withConfidence(0.9)))
 	if d.Verdict.Mitigation != 1 {
 		t.Errorf("verdict = %+v, want it to name M1", d.Verdict)
 	}
 	// End signals still take effect.
-	w.must(policy.Ended, reason.AttackOver, end("a", 3))
-	w.must(policy.Ended, reason.AttackOver, end("b", 2))
+	w.must(record.Ended, reason.AttackOver, end("a", 3))
+	w.must(record.Ended, reason.AttackOver, end("b", 2))
 	if w.s.ActiveCount() != 0 {
 		t.Errorf("after both attacks ended: ActiveCount() = %d, want 0", w.s.ActiveCount())
 	}
@@ -180,11 +181,11 @@ func TestFreezeBlocksStartsAndEscalations(t *testing.T) {
 		t.Errorf("NextDue() = %s, %v, want the end of the freeze at 12:10", due, ok)
 	}
 	w.now = noon().Add(10 * time.Minute)
-	w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
+	w.must(record.Ended, reason.Expired, &decide.ExpireRequest{})
 	if _, frozen := w.s.Frozen(); frozen {
 		t.Error("after the freeze expired: Frozen() = true, want false")
 	}
-	w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
+	w.must(record.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
 }
 
 // TestFreezeBlocksReactivationDuringHoldDown checks that during a freeze, an attack that returns
@@ -193,17 +194,17 @@ func TestFreezeBlocksReactivationDuringHoldDown(t *testing.T) {
 	w := newWorld(t, baseDocsWithout(nil, &inventory.Policy{
 		Name: "pulsing", Priority: 30, Vectors: []attack.Vector{attack.VectorSYNFlood}, Action: attack.Action{Kind: attack.Discard}, Quiet: 5 * time.Minute,
 	})...)
-	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32")))
-	w.must(policy.Ended, reason.AttackOver, end("a", 2))
-	w.must(policy.Mitigated, reason.Frozen, &decide.FreezeRequest{})
-	w.must(policy.Observed, reason.Frozen, signal("b", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32")))
-	if m := w.mitigation(1); m.Phase != policy.Ending || m.Pulses != 0 {
+	w.must(record.Mitigated, reason.Mitigated, signal("a", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32")))
+	w.must(record.Ended, reason.AttackOver, end("a", 2))
+	w.must(record.Mitigated, reason.Frozen, &decide.FreezeRequest{})
+	w.must(record.Observed, reason.Frozen, signal("b", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32")))
+	if m := w.mitigation(1); m.Phase != record.Ending || m.Pulses != 0 {
 		t.Errorf("M1 = %+v, want phase Ending and no pulses", m)
 	}
 	w.now = noon().Add(5 * time.Minute)
-	w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
-	w.must(policy.Ended, reason.Unfrozen, &decide.UnfreezeRequest{})
-	w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32")))
+	w.must(record.Ended, reason.Expired, &decide.ExpireRequest{})
+	w.must(record.Ended, reason.Unfrozen, &decide.UnfreezeRequest{})
+	w.must(record.Mitigated, reason.Mitigated, signal("b", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32")))
 }
 
 // TestWithdrawAllAndFreezeIsAtomic checks that one log entry withdraws all mitigations and freezes
@@ -211,16 +212,16 @@ func TestFreezeBlocksReactivationDuringHoldDown(t *testing.T) {
 func TestWithdrawAllAndFreezeIsAtomic(t *testing.T) {
 	w := newWorld(t)
 	for _, r := range dnsSignals(3) {
-		w.must(policy.Mitigated, reason.Mitigated, r)
+		w.must(record.Mitigated, reason.Mitigated, r)
 	}
 	before := w.s.Index()
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawAllRequest{Freeze: true, FreezeFor: time.Hour})
+	w.must(record.Ended, reason.Withdrawn, &decide.WithdrawAllRequest{Freeze: true, FreezeFor: time.Hour})
 	if _, frozen := w.s.Frozen(); w.s.ActiveCount() != 0 || !frozen || w.s.Index() != before+1 {
 		t.Errorf("ActiveCount() = %d, frozen = %v, index %d after %d, want 0, true and one new entry", w.s.ActiveCount(), frozen, w.s.Index(), before)
 	}
-	w.must(policy.Observed, reason.Frozen, signal("new", 1, attack.VectorDNSAmplification, pfxs("198.51.100.9/32")))
+	w.must(record.Observed, reason.Frozen, signal("new", 1, attack.VectorDNSAmplification, pfxs("198.51.100.9/32")))
 	// Nothing is left to withdraw.
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawAllRequest{Freeze: true})
+	w.must(record.Ended, reason.Withdrawn, &decide.WithdrawAllRequest{Freeze: true})
 	if f, _ := w.s.Frozen(); !f.Until.IsZero() {
 		t.Errorf("after the second freeze: %+v, want it to replace the first and have no end", f)
 	}
@@ -230,10 +231,10 @@ func TestWithdrawAllAndFreezeIsAtomic(t *testing.T) {
 // renewed and ended, but escalates only after a second detector reports the attack.
 func TestQuarantinedDetectorCannotEscalate(t *testing.T) {
 	w := ladderWorld(t)
-	w.must(policy.Mitigated, reason.SourceQuarantined, &decide.QuarantineRequest{Source: "fnm-1", Duration: time.Hour})
+	w.must(record.Mitigated, reason.SourceQuarantined, &decide.QuarantineRequest{Source: "fnm-1", Duration: time.Hour})
 	w.s = restored(t, w.s)
 	for _, seq := range []uint64{1, 2} {
-		d := w.must(policy.Observed, reason.SourceQuarantined, signal("a", seq, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
+		d := w.must(record.Observed, reason.SourceQuarantined, signal("a", seq, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
 		if len(d.Changes) != 0 || d.Verdict.Mitigation != 1 {
 			t.Errorf("sequence number %d: verdict = %+v with %d changes, want it to name M1 and 0 changes", seq, d.Verdict, len(d.Changes))
 		}
@@ -244,23 +245,23 @@ func TestQuarantinedDetectorCannotEscalate(t *testing.T) {
 		t.Errorf("step = %d, Blocked = %+v, want step 0 and SourceQuarantined", m.Step, m.Blocked)
 	}
 	// The refusal is recorded only once.
-	w.must(policy.Observed, reason.NothingToDo, w.escalateM1(time.Second, 1))
-	w.must(policy.Mitigated, reason.Renewed, &decide.RenewRequest{IDs: []policy.MitigationID{1}})
+	w.must(record.Observed, reason.NothingToDo, w.escalateM1(time.Second, 1))
+	w.must(record.Mitigated, reason.Renewed, &decide.RenewRequest{IDs: []record.MitigationID{1}})
 
-	w.must(policy.Merged, reason.Merged, signal("x", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9), fromSecondDetector))
-	w.must(policy.Mitigated, reason.Escalated, w.escalateM1(time.Second, 1))
+	w.must(record.Merged, reason.Merged, signal("x", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9), fromSecondDetector))
+	w.must(record.Mitigated, reason.Escalated, w.escalateM1(time.Second, 1))
 
-	w.must(policy.Ended, reason.AttackOver, end("a", 3))
-	w.must(policy.Ended, reason.AttackOver, signal("x", 2, "", nil, fromSecondDetector, func(s *attack.Signal) { s.Kind = attack.SignalEnd }))
+	w.must(record.Ended, reason.AttackOver, end("a", 3))
+	w.must(record.Ended, reason.AttackOver, signal("x", 2, "", nil, fromSecondDetector, func(s *attack.Signal) { s.Kind = attack.SignalEnd }))
 	if w.s.ActiveCount() != 0 {
 		t.Errorf("after both attacks ended: ActiveCount() = %d, want 0", w.s.ActiveCount())
 	}
 	w.now = noon().Add(time.Hour)
-	w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
+	w.must(record.Ended, reason.Expired, &decide.ExpireRequest{})
 	if w.s.QuarantineCount() != 0 {
 		t.Errorf("after the quarantine expired: QuarantineCount() = %d, want 0", w.s.QuarantineCount())
 	}
-	w.must(policy.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
+	w.must(record.Mitigated, reason.Mitigated, signal("c", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
 }
 
 // TestNumberOfQuarantinedDetectorsIsBounded checks that at most MaxQuarantines detectors can be
@@ -268,10 +269,10 @@ func TestQuarantinedDetectorCannotEscalate(t *testing.T) {
 func TestNumberOfQuarantinedDetectorsIsBounded(t *testing.T) {
 	w := newWorld(t)
 	for i := range decide.MaxQuarantines {
-		w.must(policy.Mitigated, reason.SourceQuarantined, &decide.QuarantineRequest{Source: fmt.Sprint("d", i)})
+		w.must(record.Mitigated, reason.SourceQuarantined, &decide.QuarantineRequest{Source: fmt.Sprint("d", i)})
 	}
-	w.must(policy.Refused, reason.MitigationLimit, &decide.QuarantineRequest{Source: "one-more"})
-	w.must(policy.Mitigated, reason.SourceQuarantined, &decide.QuarantineRequest{Source: "d7", Duration: time.Minute})
+	w.must(record.Refused, reason.MitigationLimit, &decide.QuarantineRequest{Source: "one-more"})
+	w.must(record.Mitigated, reason.SourceQuarantined, &decide.QuarantineRequest{Source: "d7", Duration: time.Minute})
 }
 
 // TestEscalationStepsRespectSafeguards checks that a step is blocked by the minimum confidence and
@@ -293,16 +294,16 @@ func TestEscalationStepsRespectSafeguards(t *testing.T) {
 			sg := inventory.DefaultSafeguards()
 			row.change(sg)
 			w := newWorld(t, append(baseDocs(), sg, ladderPolicy(), rtbhRouter("bh-1", "127.0.0.14", 100, flowspec.IPv4))...)
-			w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/31"), withConfidence(0.9)))
+			w.must(record.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/31"), withConfidence(0.9)))
 			w.now = noon().Add(3 * time.Minute)
 			if row.code == reason.StartRate { // another start uses up the limit for this minute
-				w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.8/32"), withConfidence(0.9)))
+				w.must(record.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.8/32"), withConfidence(0.9)))
 			}
 			w.decide(w.escalateM1(time.Second, row.confidence))
 			if m := w.mitigation(1); m.Step != 0 || m.Blocked.Code != row.code {
 				t.Errorf("step = %d, Blocked = %+v, want step 0 and %s", m.Step, m.Blocked, row.code)
 			}
-			w.must(policy.Ended, reason.AttackOver, end("a", 2))
+			w.must(record.Ended, reason.AttackOver, end("a", 2))
 		})
 	}
 }
@@ -312,23 +313,23 @@ func TestEscalationStepsRespectSafeguards(t *testing.T) {
 func TestStartRateUsesSlidingMinute(t *testing.T) {
 	w := newWorld(t, docsWithSafeguards(func(d *inventory.Safeguards) { d.MaxStartsPerMinute, d.MaxStartsPerMinutePerSource = 2, 0 })...)
 	requests := dnsSignals(3)
-	w.must(policy.Mitigated, reason.Mitigated, requests[0])
+	w.must(record.Mitigated, reason.Mitigated, requests[0])
 	w.now = noon().Add(20 * time.Second)
-	w.must(policy.Mitigated, reason.Mitigated, requests[1])
+	w.must(record.Mitigated, reason.Mitigated, requests[1])
 	w.now = noon().Add(30 * time.Second)
 	// Two starts are allowed per minute, and the first leaves the window at 12:01.
-	d := w.must(policy.Retry, reason.StartRate, requests[2])
+	d := w.must(record.Retry, reason.StartRate, requests[2])
 	if d.Verdict.RetryAfter != 30*time.Second {
 		t.Errorf("RetryAfter = %s, want 30s", d.Verdict.RetryAfter)
 	}
 	// A merge is not a start.
-	w.must(policy.Merged, reason.Merged, signal("x", 1, attack.VectorDNSAmplification, pfxs("198.51.100.1/32")))
+	w.must(record.Merged, reason.Merged, signal("x", 1, attack.VectorDNSAmplification, pfxs("198.51.100.1/32")))
 	// A withdrawal refunds no start.
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+	w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 	w.now = noon().Add(60*time.Second - 1)
-	w.must(policy.Retry, reason.StartRate, requests[2])
+	w.must(record.Retry, reason.StartRate, requests[2])
 	w.now = noon().Add(60 * time.Second)
-	w.must(policy.Mitigated, reason.Mitigated, requests[2])
+	w.must(record.Mitigated, reason.Mitigated, requests[2])
 }
 
 // TestPolicyMayReplaceMitigationWhenItsBudgetIsFull checks that a policy may replace one of its
@@ -339,10 +340,10 @@ func TestPolicyMayReplaceMitigationWhenItsBudgetIsFull(t *testing.T) {
 	// Policies may use 8 of the 10 mitigations. An operator starts a ninth, and then the first
 	// attack, h0, moves to other targets.
 	for _, r := range dnsSignals(8) {
-		w.must(policy.Mitigated, reason.Mitigated, r)
+		w.must(record.Mitigated, reason.Mitigated, r)
 	}
-	w.must(policy.Mitigated, reason.Started, discard("192.0.2.3/32"))
-	d := w.must(policy.Mitigated, reason.Mitigated, signal("h0", 2, attack.VectorDNSAmplification, pfxs("198.51.100.128/31")))
+	w.must(record.Mitigated, reason.Started, discard("192.0.2.3/32"))
+	d := w.must(record.Mitigated, reason.Mitigated, signal("h0", 2, attack.VectorDNSAmplification, pfxs("198.51.100.128/31")))
 	if w.s.ActiveCount() != 9 {
 		t.Errorf("ActiveCount() = %d after %q, want 9", w.s.ActiveCount(), d.Verdict.Reason.Text)
 	}
@@ -358,10 +359,10 @@ func TestRouterBudgetIsSplitAmongOperatorsAndDetectors(t *testing.T) {
 		docs := slices.DeleteFunc(synDiscardDocs(change), func(d inventory.Document) bool { return d.Ref().Kind == inventory.KindRouter })
 		w := newWorld(t, append(docs, r)...)
 		for _, req := range synSignals(70) {
-			if d := w.decide(req); d.Verdict.Kind == policy.Refused {
+			if d := w.decide(req); d.Verdict.Kind == record.Refused {
 				order := discard("198.51.100.200/32")
 				order.Groups = []string{"edge"}
-				w.must(policy.Mitigated, reason.Started, order)
+				w.must(record.Mitigated, reason.Started, order)
 				return d.Verdict.Reason
 			}
 		}
@@ -404,13 +405,13 @@ func TestOptOutEndsOrStopsActiveMitigations(t *testing.T) {
 	for _, row := range []struct {
 		consent inventory.Consent
 		active  int
-		plan    []policy.MitigationID
-	}{{inventory.ConsentNone, 0, []policy.MitigationID{1}}, {inventory.ConsentManual, 1, nil}} {
+		plan    []record.MitigationID
+	}{{inventory.ConsentNone, 0, []record.MitigationID{1}}, {inventory.ConsentManual, 1, nil}} {
 		w := ladderWorld(t)
 		doc, _ := w.s.Customer("uni-a")
 		out := *doc
 		out.Mitigation = row.consent
-		d := w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&out}})
+		d := w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{&out}})
 		if diff := cmp.Diff(row.plan, d.Plan.Ended); diff != "" || w.s.ActiveCount() != row.active {
 			t.Errorf("consent %q: ActiveCount() = %d, want %d; Plan.Ended (-want +got):\n%s", row.consent, w.s.ActiveCount(), row.active, diff)
 		}
@@ -427,11 +428,11 @@ func TestOptOutEndsOrStopsActiveMitigations(t *testing.T) {
 func TestStartedByCountsMitigationsPerDetector(t *testing.T) {
 	w := newWorld(t)
 	for _, r := range dnsSignals(2) {
-		w.must(policy.Mitigated, reason.Mitigated, r)
+		w.must(record.Mitigated, reason.Mitigated, r)
 	}
-	w.must(policy.Mitigated, reason.Mitigated, signal("x", 1, attack.VectorDNSAmplification, pfxs("192.0.2.3/32"), fromSecondDetector))
-	w.must(policy.Mitigated, reason.SourceQuarantined, &decide.QuarantineRequest{Source: "fnm-1"})
-	w.must(policy.Mitigated, reason.SourceQuarantined, &decide.QuarantineRequest{Source: "aside"})
+	w.must(record.Mitigated, reason.Mitigated, signal("x", 1, attack.VectorDNSAmplification, pfxs("192.0.2.3/32"), fromSecondDetector))
+	w.must(record.Mitigated, reason.SourceQuarantined, &decide.QuarantineRequest{Source: "fnm-1"})
+	w.must(record.Mitigated, reason.SourceQuarantined, &decide.QuarantineRequest{Source: "aside"})
 	// Each value holds the numbers of mitigations and rules. A DNS mitigation has two rules.
 	got := map[string][2]int{}
 	for s := range unique(t, w.s.Sources()) {

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 func proposalPolicy() *inventory.Policy {
@@ -83,7 +83,7 @@ func TestProposedLimitIsSplitByMatchAndRouter(t *testing.T) {
 			router("edge-2", "edge", "127.0.0.12", 3000, flowspec.IPv4), router("edge-3", "edge", "127.0.0.13", 3000, flowspec.IPv4))
 		r := w.proposalSignal("a", 600e6, "ipv4 proto tcp dport 443", "ipv4 proto udp dport 443")
 		r.Signal.Proposal.IngressRouters = ingress
-		w.must(policy.Mitigated, reason.Mitigated, r)
+		w.must(record.Mitigated, reason.Mitigated, r)
 		w.expectRules("proto tcp dport 443 => rate "+want, "proto udp dport 443 => rate "+want)
 	}
 }
@@ -93,20 +93,20 @@ func TestProposedLimitIsSplitByMatchAndRouter(t *testing.T) {
 // ends the mitigation.
 func TestOnlyLargeProposalChangesReplaceRules(t *testing.T) {
 	w := signatureWorld(t, nil, proposalPolicy())
-	w.must(policy.Mitigated, reason.Mitigated, w.proposalSignal("a", 600e6, "ipv4 proto tcp"))
-	w.must(policy.Merged, reason.Repetition, w.proposalSignal("a", 610e6, "ipv4 proto tcp"))
-	w.must(policy.Mitigated, reason.Mitigated, w.proposalSignal("a", 800e6, "ipv4 proto tcp"))
+	w.must(record.Mitigated, reason.Mitigated, w.proposalSignal("a", 600e6, "ipv4 proto tcp"))
+	w.must(record.Merged, reason.Repetition, w.proposalSignal("a", 610e6, "ipv4 proto tcp"))
+	w.must(record.Mitigated, reason.Mitigated, w.proposalSignal("a", 800e6, "ipv4 proto tcp"))
 	w.expectRules("proto tcp => rate 800Mbps")
 	// An absurdly high limit is accepted too. A limit of 0 proposes a discard.
-	w.must(policy.Mitigated, reason.Mitigated, w.proposalSignal("a", math.MaxFloat64, "ipv4 proto tcp"))
-	d := w.must(policy.Mitigated, reason.Mitigated, w.proposalSignal("a", 0, "ipv4 proto tcp len 40"))
+	w.must(record.Mitigated, reason.Mitigated, w.proposalSignal("a", math.MaxFloat64, "ipv4 proto tcp"))
+	d := w.must(record.Mitigated, reason.Mitigated, w.proposalSignal("a", 0, "ipv4 proto tcp len 40"))
 	w.expectRules("proto tcp len 40 => discard")
 	expectEqual(t, "hold-down of a discard", 15*time.Second, w.mitigation(d.Verdict.Mitigation).Quiet)
 
 	// Without the rule, 0.2 of the legitimate traffic is delivered as well.
 	useless := w.proposalSignal("a", 0, "ipv4 proto tcp len 40")
 	useless.Signal.Proposal.DeliveredWith = 0.2
-	w.must(policy.Observed, reason.NoSafeRule, useless)
+	w.must(record.Observed, reason.NoSafeRule, useless)
 	w.expectRules()
 }
 
@@ -123,7 +123,7 @@ func TestProposedDiscardWinsOverLimit(t *testing.T) {
 		}
 		for _, r := range parts {
 			r.Signal.PartOf = "a"
-			w.must(policy.Mitigated, reason.Mitigated, r)
+			w.must(record.Mitigated, reason.Mitigated, r)
 		}
 		for _, source := range []string{"20.0.0.1/32", "20.69.0.1/32"} {
 			packets := "dst 198.51.100.7/32 src " + source + " proto tcp len "
@@ -141,7 +141,7 @@ func TestProposalRespectsProtectionAndMatchLimit(t *testing.T) {
 	}, proposalPolicy(), &inventory.ProtectedBlock{Name: "core", Kind: inventory.BlockInfrastructure, Prefixes: pfxs("20.5.1.0/24")})
 	// The proposal discards TCP from 20.0.0.0/16, 20.1.0.0/16 and so on. The network 20.5.0.0/16
 	// contains the protected block, and tcp/22 is a service.
-	d := w.must(policy.Mitigated, reason.Mitigated, w.proposalSignal("a", 0, sourceMatches(attack.MaxProposed)...))
+	d := w.must(record.Mitigated, reason.Mitigated, w.proposalSignal("a", 0, sourceMatches(attack.MaxProposed)...))
 	if d.Verdict.Omitted == "" {
 		t.Error("Omitted is empty, want a warning about the protected source")
 	}
@@ -152,8 +152,8 @@ func TestProposalRespectsProtectionAndMatchLimit(t *testing.T) {
 	} {
 		expectEqual(t, packets, discarded, w.firstRule(packets) != nil)
 	}
-	w.must(policy.Refused, reason.SourceProtected, w.proposalSignal("b", 0, "src 20.5.0.0/16"))
-	w.must(policy.Refused, reason.Malformed, w.proposalSignal("b", 0, sourceMatches(attack.MaxProposed+1)...))
+	w.must(record.Refused, reason.SourceProtected, w.proposalSignal("b", 0, "src 20.5.0.0/16"))
+	w.must(record.Refused, reason.Malformed, w.proposalSignal("b", 0, sourceMatches(attack.MaxProposed+1)...))
 }
 
 // TestProposalIsEnforcedOnlyThroughAPolicy checks that a proposal is enforced only through a policy
@@ -201,15 +201,15 @@ func TestPossiblyLegitimateTrafficNeedsPolicyOptIn(t *testing.T) {
 	w := signatureWorld(t, nil, proposalPolicy(), &inventory.Policy{Name: "divert", Priority: 5, When: "attack.inseparable", Action: redirect})
 	r := w.proposalSignal("a", 0, "ipv4 proto esp")
 	r.Signal.Doubtful = true
-	if d := w.must(policy.Observed, reason.Doubtful, r); len(d.Changes) > 0 {
+	if d := w.must(record.Observed, reason.Doubtful, r); len(d.Changes) > 0 {
 		t.Errorf("the doubtful signal made %d changes, want 0", len(d.Changes))
 	}
-	w.must(policy.Mitigated, reason.Applied, applyOne(&inventory.Policy{Name: "bold", When: "signal.doubtful", Require: inventory.RequireProposal}))
-	w.must(policy.Mitigated, reason.Mitigated, r)
+	w.must(record.Mitigated, reason.Applied, applyOne(&inventory.Policy{Name: "bold", When: "signal.doubtful", Require: inventory.RequireProposal}))
+	w.must(record.Mitigated, reason.Mitigated, r)
 	w.expectRules("proto esp => discard")
 	// A doubtful signal for an address of no customer is still only observed.
 	r.Signal.Targets = pfxs("192.0.2.99/32")
-	w.must(policy.Observed, reason.Doubtful, r)
+	w.must(record.Observed, reason.Doubtful, r)
 }
 
 // TestRenewOnlySignalStartsAndChangesNothing checks that a renew-only signal starts no mitigation,
@@ -218,10 +218,10 @@ func TestRenewOnlySignalStartsAndChangesNothing(t *testing.T) {
 	w := signatureWorld(t, nil)
 	restored := w.signatureSignal("a", "ipv4 proto gre")
 	restored.Signal.RenewOnly = true
-	w.must(policy.Observed, reason.NothingToRenew, restored)
+	w.must(record.Observed, reason.NothingToRenew, restored)
 	w.expectRules()
-	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", "ipv4 proto udp len 900"))
-	d := w.must(policy.Merged, reason.Repetition, restored)
+	w.must(record.Mitigated, reason.Mitigated, w.signatureSignal("a", "ipv4 proto udp len 900"))
+	d := w.must(record.Merged, reason.Repetition, restored)
 	expectEqual(t, "renews without a change", true, decide.Renews(&d.Verdict, &restored.Signal) && len(d.Changes) == 0)
 	w.expectRules("proto udp len 900 => discard")
 }
@@ -240,17 +240,17 @@ func TestSignatureMayCoverWholeOfficialPrefix(t *testing.T) {
 	}
 	// By default, targets may be at most a /20 in IPv4 and a /40 in IPv6.
 	w := signatureWorld(t, wide)
-	w.must(policy.Mitigated, reason.Mitigated, carpet(w, "198.18.0.0/16", "ipv4 proto udp sport 389"))
-	w.must(policy.Merged, reason.Repetition, carpet(w, "198.18.0.0/16", "ipv4 proto udp sport 389"))
-	w.must(policy.Mitigated, reason.Mitigated, carpet(w, "2001:db8::/32", "ipv6 proto udp sport 389"))
+	w.must(record.Mitigated, reason.Mitigated, carpet(w, "198.18.0.0/16", "ipv4 proto udp sport 389"))
+	w.must(record.Merged, reason.Repetition, carpet(w, "198.18.0.0/16", "ipv4 proto udp sport 389"))
+	w.must(record.Mitigated, reason.Mitigated, carpet(w, "2001:db8::/32", "ipv6 proto udp sport 389"))
 	expectEqual(t, "rules: 14 around the link, and one", 15, w.s.RuleCount())
 	expectEqual(t, "the link", []flowspec.Action(nil), w.firstRule("dst 198.18.255.252/30"))
-	w.must(policy.Refused, reason.TooWide, signal("plain", 0, attack.VectorUDPFlood, pfxs("198.18.0.0/16")))
+	w.must(record.Refused, reason.TooWide, signal("plain", 0, attack.VectorUDPFlood, pfxs("198.18.0.0/16")))
 
 	guards := *inventory.DefaultSafeguards()
 	guards.WidestIPv4 = 24
 	w = signatureWorld(t, wide, &guards)
-	w.must(policy.Refused, reason.TooWide, carpet(w, "198.18.0.0/16", "ipv4 proto udp sport 389"))
+	w.must(record.Refused, reason.TooWide, carpet(w, "198.18.0.0/16", "ipv4 proto udp sport 389"))
 }
 
 // TestAdvertisedRuleLimitEqualsAdmittedRules checks that RouterLimitsOf promises a detector exactly
@@ -281,14 +281,14 @@ func TestExtraMatchesSettingExtendsRouterProfile(t *testing.T) {
 	stated := *edge
 	stated.ExtraMatches = []string{"packet-length"}
 	w := signatureWorld(t, nil)
-	w.must(policy.Mitigated, reason.Applied, applyOne(edge))
-	w.must(policy.Refused, reason.RouterProfile, w.signatureSignal("a", "ipv4 proto udp len 900"))
-	w.must(policy.Mitigated, reason.Applied, applyOne(&stated))
-	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", "ipv4 proto udp len 900"))
-	w.must(policy.Refused, reason.RouterProfile, applyOne(edge))
+	w.must(record.Mitigated, reason.Applied, applyOne(edge))
+	w.must(record.Refused, reason.RouterProfile, w.signatureSignal("a", "ipv4 proto udp len 900"))
+	w.must(record.Mitigated, reason.Applied, applyOne(&stated))
+	w.must(record.Mitigated, reason.Mitigated, w.signatureSignal("a", "ipv4 proto udp len 900"))
+	w.must(record.Refused, reason.RouterProfile, applyOne(edge))
 	misspelt := stated
 	misspelt.ExtraMatches = []string{"length"}
-	w.must(policy.Refused, reason.Malformed, applyOne(&misspelt))
+	w.must(record.Refused, reason.Malformed, applyOne(&misspelt))
 }
 
 // TestSharedCircuitCustomersMustStateSameCapacity checks that all customers on a shared circuit
@@ -298,9 +298,9 @@ func TestSharedCircuitCustomersMustStateSameCapacity(t *testing.T) {
 		return &inventory.Customer{ID: id, Circuit: inventory.Circuit{Name: "ring", Capacity: capacity}}
 	}
 	w := signatureWorld(t, nil, on("x", 1e9), on("y", 1e9))
-	w.must(policy.Refused, reason.Malformed, applyOne(on("x", 2e9)))
-	w.must(policy.Refused, reason.Malformed, applyOne(on("z", 0)))
-	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{on("x", 2e9), on("y", 2e9)}})
+	w.must(record.Refused, reason.Malformed, applyOne(on("x", 2e9)))
+	w.must(record.Refused, reason.Malformed, applyOne(on("z", 0)))
+	w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{on("x", 2e9), on("y", 2e9)}})
 }
 
 // TestAttackOnInfrastructureIsRefused checks that an attack on an infrastructure block is refused
@@ -309,9 +309,9 @@ func TestAttackOnInfrastructureIsRefused(t *testing.T) {
 	w := signatureWorld(t, nil, &inventory.ProtectedBlock{Name: "core", Kind: inventory.BlockInfrastructure, Prefixes: pfxs("192.0.2.0/24")})
 	r := w.signatureSignal("a", "ipv4 proto udp sport 123")
 	r.Signal.Targets = pfxs("192.0.2.1/32")
-	w.must(policy.Refused, reason.Infrastructure, r)
+	w.must(record.Refused, reason.Infrastructure, r)
 	r.Signal.Signatures = nil
-	w.must(policy.Refused, reason.TargetProtected, r)
+	w.must(record.Refused, reason.TargetProtected, r)
 }
 
 // TestAttackOnLinkBlockIsRefused checks that an attack in a block of links is refused with
@@ -323,7 +323,7 @@ func TestAttackOnLinkBlockIsRefused(t *testing.T) {
 	for target, want := range map[string]reason.Code{"192.0.2.1/32": reason.TargetProtected, "192.0.2.9/32": reason.Infrastructure} {
 		r := w.signatureSignal("a", "ipv4 proto udp sport 123")
 		r.Signal.Targets = pfxs(target)
-		w.must(policy.Refused, want, r)
+		w.must(record.Refused, want, r)
 	}
 }
 
@@ -334,11 +334,11 @@ func TestICMPSignatureExemptsOnlyPathMTUDiscovery(t *testing.T) {
 		r.Profile = "iosxr-asr9k"
 		r.AcceptUntested = true
 	})
-	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", "ipv4 proto icmp icmp-type 3"))
+	w.must(record.Mitigated, reason.Mitigated, w.signatureSignal("a", "ipv4 proto icmp icmp-type 3"))
 	// A result of true means that a rule matches these packets.
 	expectEqual(t, "port unreachable", true, w.firstRule("ipv4 proto icmp icmp-type 3 icmp-code 3") != nil)
 	expectEqual(t, "fragmentation needed", false, w.firstRule("ipv4 proto icmp icmp-type 3 icmp-code 4") != nil)
-	w.must(policy.Refused, reason.Contradiction, w.signatureSignal("b", "ipv4 proto icmp icmp-type 3 icmp-code 4"))
+	w.must(record.Refused, reason.Contradiction, w.signatureSignal("b", "ipv4 proto icmp icmp-type 3 icmp-code 4"))
 }
 
 // TestProposedLimitWithoutProtocolIsNotSplit checks that a proposed rate limit that names no

@@ -9,6 +9,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestWithdrawalSuppressesOnlyWithdrawnSignatures checks that after an operator's withdrawal, later
@@ -23,25 +24,25 @@ func TestWithdrawalSuppressesOnlyWithdrawnSignatures(t *testing.T) {
 		r.Signal.Vector = vector
 		return r
 	}
-	first := w.must(policy.Mitigated, reason.Mitigated, report(attack.VectorNTPAmplification, ntp))
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: first.Verdict.Mitigation})
+	first := w.must(record.Mitigated, reason.Mitigated, report(attack.VectorNTPAmplification, ntp))
+	w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: first.Verdict.Mitigation})
 	for _, sameTraffic := range []string{ntp, "ipv4 proto udp sport 123", "ipv4 proto udp len 400-500"} {
-		w.must(policy.Observed, reason.StaysWithdrawn, report(attack.VectorNTPAmplification, sameTraffic))
+		w.must(record.Observed, reason.StaysWithdrawn, report(attack.VectorNTPAmplification, sameTraffic))
 	}
 	// A proposed limit that is part of the same attack stays withdrawn too.
 	part := w.proposalSignal("a-limit", 1e6, "ipv4 proto udp sport 123")
 	part.Signal.PartOf = "a"
 	part.Signal.Vector = attack.VectorNTPAmplification
-	w.must(policy.Observed, reason.StaysWithdrawn, part)
+	w.must(record.Observed, reason.StaysWithdrawn, part)
 
 	// Of a report with both floods, only the memcached signature is mitigated.
-	w.must(policy.Mitigated, reason.Mitigated, report("memcached_amplification", ntp, memcached))
-	w.must(policy.Merged, reason.Repetition, report("memcached_amplification", ntp, memcached))
+	w.must(record.Mitigated, reason.Mitigated, report("memcached_amplification", ntp, memcached))
+	w.must(record.Merged, reason.Repetition, report("memcached_amplification", ntp, memcached))
 	w.decide(report("memcached_amplification", "ipv4 proto udp sport 123|11211"))
 	w.expectRules("proto udp sport 11211 => discard")
 
 	for range 3 { // longer in total than an unmitigated attack is remembered
-		w.must(policy.Observed, reason.StaysWithdrawn, report(attack.VectorNTPAmplification, ntp))
+		w.must(record.Observed, reason.StaysWithdrawn, report(attack.VectorNTPAmplification, ntp))
 		w.expectRules()
 		w.now = w.now.Add(policy.AttackWindow)
 		w.decide(&decide.LeaseRequest{})
@@ -62,7 +63,7 @@ func TestCollectorsExemptEachOthersServices(t *testing.T) {
 		for range 2 {
 			slices.Reverse(views)
 			w := signatureWorld(t, nil)
-			var settled policy.MitigationID
+			var settled record.MitigationID
 			for round := range 4 {
 				w.decide(w.signatureSignal("one", views[0]))
 				w.decide(w.signatureSignal("two", views[1]))

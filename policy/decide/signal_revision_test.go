@@ -9,16 +9,16 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
-func revisions(m *policy.Mitigation) (texts []string) {
+func revisions(m *record.Mitigation) (texts []string) {
 	for _, event := range m.History {
-		if event.What == policy.EventRevised {
+		if event.What == record.EventRevised {
 			texts = append(texts, event.Text)
 		}
 	}
@@ -32,23 +32,23 @@ func TestRevisionReplacesAHarmfulDiscard(t *testing.T) {
 	held := &inventory.Policy{Name: "held", Priority: 2, Require: inventory.RequireCleanSignature, Quiet: time.Minute}
 	held.Action.Kind = attack.Discard
 	w := signatureWorld(t, nil, proposalPolicy(), held)
-	discard := w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("flows", "ipv4 proto tcp len 1500")).Verdict.Mitigation
+	discard := w.must(record.Mitigated, reason.Mitigated, w.signatureSignal("flows", "ipv4 proto tcp len 1500")).Verdict.Mitigation
 
 	limit := w.proposalSignal("flows-limit", 600e6, "ipv4 proto tcp len 1500")
 	limit.Signal.PartOf = "flows"
 	limit.Signal.Revision = why
-	revised := w.must(policy.Mitigated, reason.Mitigated, limit).Verdict.Mitigation
+	revised := w.must(record.Mitigated, reason.Mitigated, limit).Verdict.Mitigation
 	// The detector ends the discard's attack with a reason, which must be a single line.
 	end := w.signatureSignal("flows")
 	end.Signal.Kind = attack.SignalEnd
 	end.Signal.Revision = why + "\n"
-	expectEqual(t, "a reason of two lines", policy.Refused, w.decide(end).Verdict.Kind)
+	expectEqual(t, "a reason of two lines", record.Refused, w.decide(end).Verdict.Kind)
 	end.Signal.Revision = why
-	w.must(policy.Ended, reason.AttackOver, end)
+	w.must(record.Ended, reason.AttackOver, end)
 
 	w.expectRules("proto tcp len 1500 => rate 600Mbps")
 	expectEqual(t, "history of the limit", []string{why}, revisions(w.mitigation(revised)))
-	if m := w.mitigation(discard); m.Phase != policy.Over || !strings.Contains(m.EndNote, why) {
+	if m := w.mitigation(discard); m.Phase != record.Over || !strings.Contains(m.EndNote, why) {
 		t.Errorf("discard: phase = %s, EndNote = %q, want Over with %q", phaseName(m.Phase), m.EndNote, why)
 	}
 }
@@ -116,12 +116,12 @@ func (w *world) carpetLimit(server string, share float64) *decide.SignalRequest 
 
 // expectShare checks the share of a mitigation's rate limit that applies to an address, and that
 // the rates of all its rules sum to the limit.
-func (w *world) expectShare(id policy.MitigationID, address string, want float64) {
+func (w *world) expectShare(id record.MitigationID, address string, want float64) {
 	w.t.Helper()
 	m := w.mitigation(id)
 	var got, sum float64
 	for i := range m.Rules {
-		share := policy.RateOf(&m.Rules[i]) / m.Action.Limit()
+		share := record.RateOf(&m.Rules[i]) / m.Action.Limit()
 		sum += share
 		if dst, _ := m.Rules[i].Match.Destination(); dst.Contains(netip.MustParseAddr(address)) {
 			got += share
@@ -142,7 +142,7 @@ func TestSplitRateLimitFollowsTrafficShares(t *testing.T) {
 	}, proposalPolicy())
 	// The server gets 0.4 of the traffic, and the rest is spread over the /24, which gives the
 	// server's rule about 0.41. The link, .252/30, gets no rule.
-	id := w.must(policy.Mitigated, reason.Mitigated, w.carpetLimit("198.51.100.249/32", 0.4)).Verdict.Mitigation
+	id := w.must(record.Mitigated, reason.Mitigated, w.carpetLimit("198.51.100.249/32", 0.4)).Verdict.Mitigation
 	w.expectShare(id, "198.51.100.249", 0.41)
 	w.expectShare(id, "198.51.100.253", 0)
 
@@ -159,7 +159,7 @@ func TestSplitRateLimitFollowsTrafficShares(t *testing.T) {
 
 	// The shares survive a further split by a new link.
 	customer.Links = append(slices.Clone(customer.Links), inventory.Link{Prefix: pfxs("198.51.100.0/31")[0], State: inventory.LinkInUse})
-	w.must(policy.Mitigated, reason.Applied, applyOne(&customer))
+	w.must(record.Mitigated, reason.Applied, applyOne(&customer))
 	w.expectShare(id, "198.51.100.241", 0.91)
 	w.expectShare(id, "198.51.100.1", 0)
 }
@@ -177,7 +177,7 @@ func TestInvalidLimitSharesAreRefused(t *testing.T) {
 	} {
 		r := w.proposalSignal("a", 1e9, "ipv4 proto udp")
 		r.Signal.Proposal.Shares = shares
-		expectEqual(t, name, policy.Refused, w.decide(r).Verdict.Kind)
+		expectEqual(t, name, record.Refused, w.decide(r).Verdict.Kind)
 	}
 }
 
@@ -185,7 +185,7 @@ func TestInvalidLimitSharesAreRefused(t *testing.T) {
 // the router's table is full, but may neither add a rule nor replace one with two.
 func TestRuleOnAFullRouterCanBeRevised(t *testing.T) {
 	w := signatureWorld(t, func(_ *inventory.Customer, r *inventory.Router, _ *inventory.Policy) { r.MaxPrefix = 20 }, proposalPolicy())
-	limit := func(attackID, port int) policy.VerdictKind {
+	limit := func(attackID, port int) record.VerdictKind {
 		return w.decide(w.proposalSignal(fmt.Sprint(attackID), 600e6, fmt.Sprint("ipv4 proto udp dport ", port))).Verdict.Kind
 	}
 	// Twenty attacks of one rule each are more than a max_prefix of 20 admits.
@@ -193,10 +193,10 @@ func TestRuleOnAFullRouterCanBeRevised(t *testing.T) {
 		limit(i, 1000+i)
 	}
 	full := w.s.RulesActive()
-	expectEqual(t, "a further attack", policy.Refused, limit(20, 2000))
-	expectEqual(t, "another rule for the first attack", policy.Mitigated, limit(0, 3000))
+	expectEqual(t, "a further attack", record.Refused, limit(20, 2000))
+	expectEqual(t, "another rule for the first attack", record.Mitigated, limit(0, 3000))
 	expectEqual(t, "rules", full, w.s.RulesActive())
-	expectEqual(t, "two rules for one", policy.Refused, w.decide(w.proposalSignal("0", 600e6, "ipv4 proto tcp", "ipv4 proto gre")).Verdict.Kind)
+	expectEqual(t, "two rules for one", record.Refused, w.decide(w.proposalSignal("0", 600e6, "ipv4 proto tcp", "ipv4 proto gre")).Verdict.Kind)
 }
 
 // TestSmallRevisionIsNotIgnoredAsNoise checks that a very small change to a signature is ignored
@@ -219,7 +219,7 @@ func TestSecondCollectorDoesNotUndoARevision(t *testing.T) {
 	w := signatureWorld(t, nil)
 	w.decide(w.signatureSignal("a", harmful))
 	w.decide(w.signatureSignal("b", harmful))
-	var last policy.MitigationID
+	var last record.MitigationID
 	for _, collector := range []string{"a", "b"} {
 		revision := w.signatureSignal(collector, corrected)
 		revision.Signal.Revision = "found by " + collector

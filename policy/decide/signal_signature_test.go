@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // signatureWorld returns a world with a 1 Gbps customer, one router, a policy that discards clean
@@ -30,7 +31,7 @@ func signatureWorld(t *testing.T, change func(*inventory.Customer, *inventory.Ro
 	}
 	clean := &inventory.Policy{Name: "clean", Priority: 1, Require: inventory.RequireCleanSignature, Action: attack.Action{Kind: attack.Discard}}
 	w := newWorld(t, edge)
-	w.must(policy.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: append(more, customer, coarse, clean)})
+	w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: append(more, customer, coarse, clean)})
 	return w
 }
 
@@ -70,27 +71,27 @@ func (w *world) expectRules(want ...string) {
 // a separable attack.
 func TestOnlyRealSignatureChangesReplaceRules(t *testing.T) {
 	w := signatureWorld(t, nil)
-	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", "ipv4 proto udp len 600-900"))
-	if d := w.must(policy.Merged, reason.Repetition, w.signatureSignal("a", "ipv4 proto udp len 602-903")); len(d.Changes) > 0 {
+	w.must(record.Mitigated, reason.Mitigated, w.signatureSignal("a", "ipv4 proto udp len 600-900"))
+	if d := w.must(record.Merged, reason.Repetition, w.signatureSignal("a", "ipv4 proto udp len 602-903")); len(d.Changes) > 0 {
 		t.Errorf("a signature that differs only by sampling noise made %d changes, want 0", len(d.Changes))
 	}
-	w.must(policy.Merged, reason.Merged, w.signatureSignal("b", "ipv4 proto udp len 603-901"))
+	w.must(record.Merged, reason.Merged, w.signatureSignal("b", "ipv4 proto udp len 603-901"))
 	w.expectRules("proto udp len 600-900 => discard")
 
 	w.now = w.now.Add(10 * time.Second)
-	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", "ipv4 proto gre"))
-	w.must(policy.Merged, reason.Merged, w.signatureSignal("b", "ipv4 proto gre"))
+	w.must(record.Mitigated, reason.Mitigated, w.signatureSignal("a", "ipv4 proto gre"))
+	w.must(record.Merged, reason.Merged, w.signatureSignal("b", "ipv4 proto gre"))
 	w.expectRules("proto gre => discard")
 
 	// Detector a now finds the attack inseparable, and b calls it a legitimate surge. The rule
 	// stays until both have said so.
 	a, b := w.signatureSignal("a"), w.signatureSignal("b")
 	a.Signal.Inseparable, b.Signal.Surge = true, true
-	expectText(t, w.must(policy.Observed, reason.NoSafeRule, a).Verdict.Reason, "--target 198.51.100.7/32 --rate 600Mbps", "--rtbh")
+	expectText(t, w.must(record.Observed, reason.NoSafeRule, a).Verdict.Reason, "--target 198.51.100.7/32 --rate 600Mbps", "--rtbh")
 	w.expectRules("proto gre => discard")
-	w.must(policy.Observed, reason.LegitimateSurge, b)
+	w.must(record.Observed, reason.LegitimateSurge, b)
 	w.expectRules()
-	w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a", "ipv4 proto gre"))
+	w.must(record.Mitigated, reason.Mitigated, w.signatureSignal("a", "ipv4 proto gre"))
 }
 
 // TestSignatureIsNeverWidenedSilently checks that a measured signature that a router cannot express
@@ -108,7 +109,7 @@ func TestSignatureIsNeverWidenedSilently(t *testing.T) {
 	}
 	expectText(t, w.decide(w.signatureSignal("a", long, port)).Verdict.Reason, "NOT mitigated", "len 900", "edge-1")
 	w.expectRules("proto udp sport 7000 => discard")
-	w.must(policy.Refused, reason.RouterProfile, w.signatureSignal("a", long))
+	w.must(record.Refused, reason.RouterProfile, w.signatureSignal("a", long))
 	w.expectRules("proto udp sport 7000 => discard")
 	// The limit is the customer's 1 Gbps minus 5 % of the attack's 8 Gbps.
 	unmeasured := w.signatureSignal("a", long)
@@ -118,7 +119,7 @@ func TestSignatureIsNeverWidenedSilently(t *testing.T) {
 
 	// The measured signature is also refused if the customer's capacity is unknown.
 	w = signatureWorld(t, func(c *inventory.Customer, r *inventory.Router, p *inventory.Policy) { xr(c, r, p); c.Capacity = 0 })
-	w.must(policy.Refused, reason.RouterProfile, w.signatureSignal("a", long))
+	w.must(record.Refused, reason.RouterProfile, w.signatureSignal("a", long))
 }
 
 // TestSignatureRespectsOptOut checks that a signature is omitted if it overlaps a vector listed in
@@ -165,7 +166,7 @@ func TestScaledLimitIsSplitAmongVictims(t *testing.T) {
 	// One victim alone gets 600Mbps. M1 is replaced once to halve its limit, so three mitigations
 	// have been started in all.
 	w.expectRules("proto udp => rate 300Mbps", "proto udp => rate 300Mbps")
-	expectEqual(t, "next id", policy.MitigationID(4), w.s.NextID())
+	expectEqual(t, "next id", record.MitigationID(4), w.s.NextID())
 }
 
 // TestUnfilterableAttackReachesScrubber checks that an attack that cannot be separated from
@@ -176,7 +177,7 @@ func TestUnfilterableAttackReachesScrubber(t *testing.T) {
 	})
 	r := w.signatureSignal("a")
 	r.Signal.Inseparable = true
-	w.must(policy.Mitigated, reason.Mitigated, r)
+	w.must(record.Mitigated, reason.Mitigated, r)
 }
 
 // TestSignatureNarrowsMatchAtFirstClusterLevel checks that at the first cluster level, a signal's
@@ -202,11 +203,11 @@ func TestMalformedSignatureFieldsAreRefused(t *testing.T) {
 	} {
 		r := w.signatureSignal("a", "ipv4 proto udp")
 		change(&r.Signal)
-		expectEqual(t, "field", field, w.must(policy.Refused, reason.Malformed, r).Violations[0].Field)
+		expectEqual(t, "field", field, w.must(record.Refused, reason.Malformed, r).Violations[0].Field)
 	}
 	// A signature may neither name a destination nor match every packet.
 	for _, text := range []string{"dst 198.51.100.0/24 proto udp", "src 0.0.0.0/0", "ipv4 len 0-65535"} {
-		w.must(policy.Refused, reason.Malformed, w.signatureSignal("a", text))
+		w.must(record.Refused, reason.Malformed, w.signatureSignal("a", text))
 	}
 }
 
@@ -215,7 +216,7 @@ func TestMalformedSignatureFieldsAreRefused(t *testing.T) {
 func TestICMPv4MatchOnIPv6TargetIsRefused(t *testing.T) {
 	r := discard("2001:db8:100::7/128")
 	r.Match = match(t, "ipv6 proto icmp")
-	expectText(t, newWorld(t).must(policy.Refused, reason.Malformed, r).Verdict.Reason, "icmpv6")
+	expectText(t, newWorld(t).must(record.Refused, reason.Malformed, r).Verdict.Reason, "icmpv6")
 }
 
 // TestMisleadingMatchValuesGetWarnings checks the warnings about values from flow records that
@@ -224,7 +225,7 @@ func TestMisleadingMatchValuesGetWarnings(t *testing.T) {
 	for text, want := range map[string]string{"ipv4 proto icmpv6": "write proto icmp", "ipv4 proto udp sport 0|53": "frag is-fragment", "ipv4 proto udp sport 0-1023": ""} {
 		r := discard("198.51.100.7/32")
 		r.Match = match(t, text)
-		notes := strings.Join(newWorld(t).must(policy.Mitigated, reason.Started, r).Mitigations[0].Notes, "; ")
+		notes := strings.Join(newWorld(t).must(record.Mitigated, reason.Started, r).Mitigations[0].Notes, "; ")
 		if !strings.Contains(notes, want) || strings.Contains(notes, "caution") != (want != "") {
 			t.Errorf("%s: notes = %q, want a caution with %q (if that is empty, no caution)", text, notes, want)
 		}
@@ -233,7 +234,7 @@ func TestMisleadingMatchValuesGetWarnings(t *testing.T) {
 	mixed := signal("a", 1, attack.VectorUnknown, pfxs("198.51.100.7/32"), func(s *attack.Signal) {
 		s.Protocols, s.DestinationPorts = []uint8{1, 17}, []flowspec.Range{flowspec.One(2048)}
 	})
-	expectText(t, catchAllWorld(t).must(policy.Mitigated, reason.Mitigated, mixed).Verdict.Reason, "only 17 (udp) is matched")
+	expectText(t, catchAllWorld(t).must(record.Mitigated, reason.Mitigated, mixed).Verdict.Reason, "only 17 (udp) is matched")
 }
 
 // TestRateLimitIsDerivedFromSmallestCapacity checks that a rate limit is derived from the smaller
@@ -256,7 +257,7 @@ func TestRateLimitIsDerivedFromSmallestCapacity(t *testing.T) {
 					c.Circuit = inventory.Circuit{Name: "ring", Capacity: tc.circuit}
 				}
 			})
-			w.must(policy.Mitigated, reason.Mitigated, w.signatureSignal("a"))
+			w.must(record.Mitigated, reason.Mitigated, w.signatureSignal("a"))
 			// The limit is the 6 Gbps minus 5 % of the attack's 8 Gbps.
 			w.expectRules("proto udp => rate 5.6Gbps")
 		})

@@ -17,13 +17,14 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
 const dns = attack.VectorDNSAmplification
 
 // causes returns the IDs of the attacks that keep a mitigation active.
-func causes(m *policy.Mitigation) []string {
+func causes(m *record.Mitigation) []string {
 	var out []string
 	for _, c := range m.Causes {
 		out = append(out, c.AttackID)
@@ -36,21 +37,21 @@ func causes(m *policy.Mitigation) []string {
 // dropped, and the protected block lb-7 (203.0.113.0/28) is left out of the rules.
 func TestSignalStartsMitigationWithExpectedFields(t *testing.T) {
 	w := newWorld(t)
-	m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("203.0.113.0/27", "203.0.113.0/28"))).Mitigations[0]
+	m := w.must(record.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("203.0.113.0/27", "203.0.113.0/28"))).Mitigations[0]
 	if diff := cmp.Diff(pfxs("203.0.113.0/27"), m.Targets, comparePrefixes()); diff != "" {
 		t.Errorf("targets (-want +got):\n%s", diff)
 	}
-	want := policy.Cut{Pieces: pfxs("203.0.113.16/28"), Exempt: []space.Exemption{{Prefix: pfx("203.0.113.0/28"), Kind: space.ExemptBlock, Name: "lb-7"}}}
+	want := record.Cut{Pieces: pfxs("203.0.113.16/28"), Exempt: []space.Exemption{{Prefix: pfx("203.0.113.0/28"), Kind: space.ExemptBlock, Name: "lb-7"}}}
 	if diff := cmp.Diff(want, m.Cut, comparePrefixes()); diff != "" {
 		t.Errorf("destinations and exemptions (-want +got):\n%s", diff)
 	}
-	if m.ID != 1 || m.Customer != "uni-a" || m.Origin != policy.FromPolicy || m.Policy != "amplification" || m.Vector != dns || m.Phase != policy.Active {
+	if m.ID != 1 || m.Customer != "uni-a" || m.Origin != record.FromPolicy || m.Policy != "amplification" || m.Vector != dns || m.Phase != record.Active {
 		t.Errorf("mitigation = %+v, want active M1 of uni-a, started by policy amplification for dns_amplification", m)
 	}
 	if m.Lifetime != 30*time.Minute || !m.Created.Equal(noon()) || !m.Expires.Equal(noon().Add(30*time.Minute)) || m.By != "operator/alice" {
 		t.Errorf("lifetime %s from %s until %s by %s, want 30m from 12:00 until 12:30 by operator/alice", m.Lifetime, m.Created, m.Expires, m.By)
 	}
-	if diff := cmp.Diff([]policy.Cause{{Source: "fnm-1", AttackID: "a", Since: noon()}}, m.Causes); diff != "" {
+	if diff := cmp.Diff([]record.Cause{{Source: "fnm-1", AttackID: "a", Since: noon()}}, m.Causes); diff != "" {
 		t.Errorf("causes (-want +got):\n%s", diff)
 	}
 	rules := ruleStrings(m.Rules)
@@ -74,7 +75,7 @@ func ruleStrings(rules []flowspec.Rule) []string {
 // TestMitigationEndsWhenItsLastAttackEnds checks that a mitigation stays active until all its
 // attacks have ended, in any order, even if it has more causes than it lists.
 func TestMitigationEndsWhenItsLastAttackEnds(t *testing.T) {
-	for _, n := range []int{1, 2, policy.MaxCauses, policy.MaxCauses + 1, 3 * policy.MaxCauses} {
+	for _, n := range []int{1, 2, record.MaxCauses, record.MaxCauses + 1, 3 * record.MaxCauses} {
 		t.Run(fmt.Sprint(n, " causes"), func(t *testing.T) {
 			for name, order := range map[string]func(i int) int{
 				"first to last": func(i int) int { return i },
@@ -86,19 +87,19 @@ func TestMitigationEndsWhenItsLastAttackEnds(t *testing.T) {
 					w.decide(signal(fmt.Sprint("a", i), 1, dns, pfxs("198.51.100.7/32")))
 				}
 				m := w.mitigation(1)
-				if got := len(m.Causes) + m.MoreCauses; got != n || len(m.Causes) > policy.MaxCauses {
-					t.Fatalf("%s: %d causes listed and %d more, want %d in total and at most %d listed", name, len(m.Causes), m.MoreCauses, n, policy.MaxCauses)
+				if got := len(m.Causes) + m.MoreCauses; got != n || len(m.Causes) > record.MaxCauses {
+					t.Fatalf("%s: %d causes listed and %d more, want %d in total and at most %d listed", name, len(m.Causes), m.MoreCauses, n, record.MaxCauses)
 				}
 				for i := range n {
-					if w.mitigation(1).Phase != policy.Active {
+					if w.mitigation(1).Phase != record.Active {
 						t.Fatalf("%s: M1 is not active after %d of %d ends, want it active until the last", name, i, n)
 					}
 					id := fmt.Sprint("a", order(i))
-					w.must(policy.Ended, reason.AttackOver, end(id, 2))
+					w.must(record.Ended, reason.AttackOver, end(id, 2))
 					// A repeated end counts once.
-					w.must(policy.Ended, reason.Repetition, end(id, 2))
+					w.must(record.Ended, reason.Repetition, end(id, 2))
 				}
-				if m := w.mitigation(1); m.Phase != policy.Over || m.End != policy.EndAttackOver {
+				if m := w.mitigation(1); m.Phase != record.Over || m.End != record.EndAttackOver {
 					t.Fatalf("%s: after all ends: phase = %s, End = %q, want Over and EndAttackOver", name, phaseName(m.Phase), m.End)
 				}
 			}
@@ -111,29 +112,29 @@ func TestMitigationEndsWhenItsLastAttackEnds(t *testing.T) {
 // adds work to each further report.
 func TestDuplicateAttackIDsAreBounded(t *testing.T) {
 	w := newWorld(t)
-	w.must(policy.Mitigated, reason.Mitigated, signal("a0", 1, dns, pfxs("198.51.100.7/32")))
+	w.must(record.Mitigated, reason.Mitigated, signal("a0", 1, dns, pfxs("198.51.100.7/32")))
 	const most = 256
 	for i := range 2 * most {
-		d := w.must(policy.Merged, reason.Merged, signal(fmt.Sprint("a", i+1), 1, dns, pfxs("198.51.100.7/32")))
+		d := w.must(record.Merged, reason.Merged, signal(fmt.Sprint("a", i+1), 1, dns, pfxs("198.51.100.7/32")))
 		// The variable left is true for the attacks that are not stored.
 		if left := i+1 >= most; left == (len(d.Changes) > 0) || left != strings.Contains(d.Verdict.Reason.Text, "under one id") {
 			t.Fatalf("attack %d: %d changes with reason %q, want changes before attack %d, and only the \"under one id\" hint from then on", i+1, len(d.Changes), d.Verdict.Reason.Text, most)
 		}
 	}
 	// The bound applies per detector.
-	w.must(policy.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.7/32"), fromSecondDetector))
+	w.must(record.Merged, reason.Merged, signal("b", 1, dns, pfxs("198.51.100.7/32"), fromSecondDetector))
 	if m := w.mitigation(1); len(m.Causes)+m.MoreCauses != most+1 {
 		t.Errorf("after a second detector's report: M1 has %d causes, want %d", len(m.Causes)+m.MoreCauses, most+1)
 	}
 	// An attack that was not stored cannot end, and M1 ends with the stored ones.
-	w.must(policy.Observed, reason.UnknownAttack, end(fmt.Sprint("a", 2*most), 2))
+	w.must(record.Observed, reason.UnknownAttack, end(fmt.Sprint("a", 2*most), 2))
 	last := end("b", 2)
 	fromSecondDetector(&last.Signal)
-	w.must(policy.Ended, reason.AttackOver, last)
+	w.must(record.Ended, reason.AttackOver, last)
 	for i := range most {
-		w.must(policy.Ended, reason.AttackOver, end(fmt.Sprint("a", i), 2))
+		w.must(record.Ended, reason.AttackOver, end(fmt.Sprint("a", i), 2))
 	}
-	if m := w.mitigation(1); m.Phase != policy.Over {
+	if m := w.mitigation(1); m.Phase != record.Over {
 		t.Errorf("after all ends: phase = %s, want Over", phaseName(m.Phase))
 	}
 }
@@ -145,7 +146,7 @@ func TestSignalMergesIntoCoveringMitigation(t *testing.T) {
 	rows := []struct {
 		name string
 		req  *decide.SignalRequest
-		into policy.MitigationID // 0 if the signal starts a new mitigation
+		into record.MitigationID // 0 if the signal starts a new mitigation
 	}{
 		{"inside", signal("b", 1, dns, pfxs("198.51.100.9/32")), 1},
 		{"several inside", signal("b", 1, dns, pfxs("198.51.100.9/32", "198.51.100.128/25")), 1},
@@ -160,16 +161,16 @@ func TestSignalMergesIntoCoveringMitigation(t *testing.T) {
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
 			w := newWorld(t)
-			w.must(policy.Mitigated, reason.Mitigated, wide)
+			w.must(record.Mitigated, reason.Mitigated, wide)
 			w.now = w.now.Add(10 * time.Minute)
 			d := w.decide(row.req)
 			if row.into == 0 {
-				if d.Verdict.Kind != policy.Mitigated || d.Verdict.Mitigation != 2 {
+				if d.Verdict.Kind != record.Mitigated || d.Verdict.Mitigation != 2 {
 					t.Fatalf("verdict %+v, want a mitigation of its own", d.Verdict)
 				}
 				return
 			}
-			if d.Verdict.Kind != policy.Merged || d.Verdict.Mitigation != row.into {
+			if d.Verdict.Kind != record.Merged || d.Verdict.Mitigation != row.into {
 				t.Fatalf("verdict %+v, want merged into M%d", d.Verdict, row.into)
 			}
 			m := w.mitigation(1)
@@ -193,7 +194,7 @@ func TestSignalDoesNotMergeAfterPolicyChange(t *testing.T) {
 		Name: "amplification", Priority: 10, Vectors: []attack.Vector{dns},
 		Action: attack.Action{Kind: attack.Discard}, Groups: []string{"edge", "transit"},
 	}}})
-	w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.9/32")))
+	w.must(record.Mitigated, reason.Mitigated, signal("b", 1, dns, pfxs("198.51.100.9/32")))
 }
 
 // TestSignalForDroppedTargetDoesNotMerge checks that a target that an active mitigation dropped to
@@ -202,11 +203,11 @@ func TestSignalForDroppedTargetDoesNotMerge(t *testing.T) {
 	// Twelve protected addresses split the /24 into more than the 32 permitted destinations.
 	docs := baseDocsWithout(nil, scatteredBlock("198.51.100.", 6, 12))
 	w := newWorld(t, docs...)
-	m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/24"))).Mitigations[0]
+	m := w.must(record.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.0/24"))).Mitigations[0]
 	if !m.Cut.Rounded || len(m.Cut.Unprotected) == 0 {
 		t.Fatalf("Cut = %+v, want Rounded with unprotected prefixes", m.Cut)
 	}
-	d := w.must(policy.Mitigated, reason.Mitigated, signal("b", 1, dns, m.Cut.Unprotected[:1]))
+	d := w.must(record.Mitigated, reason.Mitigated, signal("b", 1, dns, m.Cut.Unprotected[:1]))
 	if diff := cmp.Diff(m.Cut.Unprotected[:1], d.Mitigations[0].Cut.Pieces, comparePrefixes()); diff != "" {
 		t.Errorf("destinations (-want +got):\n%s", diff)
 	}
@@ -221,81 +222,81 @@ func TestMitigationFollowsUpdatedAttackReport(t *testing.T) {
 		name    string
 		others  []decide.Request // decided between the start and the update
 		update  *decide.SignalRequest
-		verdict policy.VerdictKind
+		verdict record.VerdictKind
 		code    reason.Code
-		phases  map[policy.MitigationID]policy.Phase
-		causes  map[policy.MitigationID][]string
+		phases  map[record.MitigationID]record.Phase
+		causes  map[record.MitigationID][]string
 	}{
 		{
-			"more rate only", nil, signal("a", 2, dns, host, func(s *attack.Signal) { s.BitsPerSecond = 9e9 }), policy.Merged, reason.Repetition,
-			map[policy.MitigationID]policy.Phase{1: policy.Active},
-			map[policy.MitigationID][]string{1: {"a"}},
+			"more rate only", nil, signal("a", 2, dns, host, func(s *attack.Signal) { s.BitsPerSecond = 9e9 }), record.Merged, reason.Repetition,
+			map[record.MitigationID]record.Phase{1: record.Active},
+			map[record.MitigationID][]string{1: {"a"}},
 		},
 		{
-			"other target", nil, signal("a", 2, dns, pfxs("198.51.100.8/32")), policy.Mitigated, reason.Mitigated,
-			map[policy.MitigationID]policy.Phase{1: policy.Over, 2: policy.Active},
-			map[policy.MitigationID][]string{2: {"a"}},
+			"other target", nil, signal("a", 2, dns, pfxs("198.51.100.8/32")), record.Mitigated, reason.Mitigated,
+			map[record.MitigationID]record.Phase{1: record.Over, 2: record.Active},
+			map[record.MitigationID][]string{2: {"a"}},
 		},
 		{
-			"wider", nil, signal("a", 2, dns, pfxs("198.51.100.0/25")), policy.Mitigated, reason.Mitigated,
-			map[policy.MitigationID]policy.Phase{1: policy.Over, 2: policy.Active},
-			map[policy.MitigationID][]string{2: {"a"}},
+			"wider", nil, signal("a", 2, dns, pfxs("198.51.100.0/25")), record.Mitigated, reason.Mitigated,
+			map[record.MitigationID]record.Phase{1: record.Over, 2: record.Active},
+			map[record.MitigationID][]string{2: {"a"}},
 		},
 		{
-			"other vector", nil, signal("a", 2, attack.VectorNTPAmplification, host), policy.Mitigated, reason.Mitigated,
-			map[policy.MitigationID]policy.Phase{1: policy.Over, 2: policy.Active},
+			"other vector", nil, signal("a", 2, attack.VectorNTPAmplification, host), record.Mitigated, reason.Mitigated,
+			map[record.MitigationID]record.Phase{1: record.Over, 2: record.Active},
 			nil,
 		},
 		{
 			"moves away from a shared one",
 			[]decide.Request{signal("b", 1, dns, host)},
-			signal("a", 2, dns, pfxs("198.51.100.8/32")), policy.Mitigated, reason.Mitigated,
-			map[policy.MitigationID]policy.Phase{1: policy.Active, 2: policy.Active},
-			map[policy.MitigationID][]string{1: {"b"}, 2: {"a"}},
+			signal("a", 2, dns, pfxs("198.51.100.8/32")), record.Mitigated, reason.Mitigated,
+			map[record.MitigationID]record.Phase{1: record.Active, 2: record.Active},
+			map[record.MitigationID][]string{1: {"b"}, 2: {"a"}},
 		},
 		{
 			"moves into another one",
 			[]decide.Request{signal("b", 1, dns, pfxs("203.0.112.0/24"))},
-			signal("a", 2, dns, pfxs("203.0.112.9/32")), policy.Merged, reason.Merged,
-			map[policy.MitigationID]policy.Phase{1: policy.Over, 2: policy.Active},
-			map[policy.MitigationID][]string{2: {"b", "a"}},
+			signal("a", 2, dns, pfxs("203.0.112.9/32")), record.Merged, reason.Merged,
+			map[record.MitigationID]record.Phase{1: record.Over, 2: record.Active},
+			map[record.MitigationID][]string{2: {"b", "a"}},
 		},
 		{
 			"stays in a shared one that covers it",
 			[]decide.Request{signal("b", 1, dns, host)},
 			signal("a", 2, dns, host, func(s *attack.Signal) { s.Kind = attack.SignalUpdate }),
-			policy.Merged, reason.Repetition,
-			map[policy.MitigationID]policy.Phase{1: policy.Active},
-			map[policy.MitigationID][]string{1: {"a", "b"}},
+			record.Merged, reason.Repetition,
+			map[record.MitigationID]record.Phase{1: record.Active},
+			map[record.MitigationID][]string{1: {"a", "b"}},
 		},
 		{
-			"is refused", nil, signal("a", 2, dns, pfxs("203.0.113.5/32")), policy.Refused, reason.TargetProtected,
-			map[policy.MitigationID]policy.Phase{1: policy.Active},
-			map[policy.MitigationID][]string{1: {"a"}},
+			"is refused", nil, signal("a", 2, dns, pfxs("203.0.113.5/32")), record.Refused, reason.TargetProtected,
+			map[record.MitigationID]record.Phase{1: record.Active},
+			map[record.MitigationID][]string{1: {"a"}},
 		},
 		{
-			"no policy any more", nil, signal("a", 2, attack.VectorSYNFlood, host), policy.Observed, reason.NoPolicy,
-			map[policy.MitigationID]policy.Phase{1: policy.Active},
+			"no policy any more", nil, signal("a", 2, attack.VectorSYNFlood, host), record.Observed, reason.NoPolicy,
+			map[record.MitigationID]record.Phase{1: record.Active},
 			nil,
 		},
 		{
 			"after the end",
 			[]decide.Request{end("a", 2)},
-			signal("a", 3, dns, host), policy.Mitigated, reason.Mitigated,
-			map[policy.MitigationID]policy.Phase{1: policy.Over, 2: policy.Active},
-			map[policy.MitigationID][]string{2: {"a"}},
+			signal("a", 3, dns, host), record.Mitigated, reason.Mitigated,
+			map[record.MitigationID]record.Phase{1: record.Over, 2: record.Active},
+			map[record.MitigationID][]string{2: {"a"}},
 		},
 	}
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
 			w := newWorld(t)
-			w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, host))
+			w.must(record.Mitigated, reason.Mitigated, signal("a", 1, dns, host))
 			for _, r := range row.others {
 				w.decide(r)
 			}
 			d := w.must(row.verdict, row.code, row.update)
 			for id, phase := range row.phases {
-				if m := w.mitigation(id); m.Phase != phase || phase == policy.Over && m.End != policy.EndSuperseded && m.End != policy.EndAttackOver {
+				if m := w.mitigation(id); m.Phase != phase || phase == record.Over && m.End != record.EndSuperseded && m.End != record.EndAttackOver {
 					t.Errorf("M%d: phase = %s, End = %q, want phase %s (if Over, by EndSuperseded or EndAttackOver)", id, phaseName(m.Phase), m.End, phaseName(phase))
 				}
 			}
@@ -304,7 +305,7 @@ func TestMitigationFollowsUpdatedAttackReport(t *testing.T) {
 					t.Errorf("M%d causes (-want +got):\n%s", id, diff)
 				}
 			}
-			if d.Verdict.Kind == policy.Mitigated || d.Verdict.Kind == policy.Merged && row.code == reason.Merged {
+			if d.Verdict.Kind == record.Mitigated || d.Verdict.Kind == record.Merged && row.code == reason.Merged {
 				att, _ := w.s.Attack("fnm-1", "a")
 				if att.Mitigation != d.Verdict.Mitigation || att.Seq != row.update.Signal.Seq {
 					t.Errorf("stored attack = %+v, want M%d and Seq %d", att, d.Verdict.Mitigation, row.update.Signal.Seq)
@@ -320,9 +321,9 @@ func TestMovingAttackFitsIntoFullQuota(t *testing.T) {
 	w := newWorld(t, singleDetectorDocs(func(c *inventory.Customer) { c.MaxMitigations = 2 })...)
 	w.decide(signal("a", 1, dns, pfxs("192.0.2.1/32")))
 	w.decide(signal("b", 1, dns, pfxs("192.0.2.2/32")))
-	w.must(policy.Refused, reason.CustomerQuota, signal("c", 1, dns, pfxs("192.0.2.3/32")))
-	w.must(policy.Mitigated, reason.Mitigated, signal("a", 2, dns, pfxs("192.0.2.3/32")))
-	w.must(policy.Refused, reason.CustomerQuota, signal("c", 1, dns, pfxs("192.0.2.4/32")))
+	w.must(record.Refused, reason.CustomerQuota, signal("c", 1, dns, pfxs("192.0.2.3/32")))
+	w.must(record.Mitigated, reason.Mitigated, signal("a", 2, dns, pfxs("192.0.2.3/32")))
+	w.must(record.Refused, reason.CustomerQuota, signal("c", 1, dns, pfxs("192.0.2.4/32")))
 }
 
 // TestAttackIsMitigatedAgainAfterExpiry checks that the same signal starts a new mitigation after
@@ -331,8 +332,8 @@ func TestAttackIsMitigatedAgainAfterExpiry(t *testing.T) {
 	w := newWorld(t)
 	w.decide(signal("a", 1, dns, pfxs("198.51.100.7/32")))
 	w.now = w.now.Add(time.Hour)
-	w.must(policy.Ended, reason.Expired, &decide.ExpireRequest{})
-	w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
+	w.must(record.Ended, reason.Expired, &decide.ExpireRequest{})
+	w.must(record.Mitigated, reason.Mitigated, signal("a", 1, dns, pfxs("198.51.100.7/32")))
 }
 
 // TestPolicyIsChosenByPriorityThenName checks that among the policies whose selectors all match a
@@ -397,7 +398,7 @@ func TestPolicyLifetimeIsDefaultedAndCapped(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			d := w.must(policy.Mitigated, reason.Mitigated, signal("x", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32")))
+			d := w.must(record.Mitigated, reason.Mitigated, signal("x", 1, attack.VectorSYNFlood, pfxs("198.51.100.7/32")))
 			m := d.Mitigations[0]
 			if m.Lifetime != row.by || (len(m.Notes) > 0) != row.noted {
 				t.Errorf("Lifetime = %s with notes %q, want %s with a note = %t", m.Lifetime, m.Notes, row.by, row.noted)
@@ -414,7 +415,7 @@ func TestRuleRatesSumToMitigationRate(t *testing.T) {
 		// The protected block and the nested customer split the /22 into several rules.
 		req := limit(rate, "203.0.112.0/22")
 		req.Match, req.Groups = udp(t, uint64(1000+i)), []string{"edge"}
-		m := w.must(policy.Mitigated, reason.Started, req).Mitigations[0]
+		m := w.must(record.Mitigated, reason.Started, req).Mitigations[0]
 		total := 0.0
 		for _, r := range m.Rules {
 			total += float64(r.Actions[0].Rate)

@@ -8,16 +8,16 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // tokenRequest returns a request to create a 24-hour operator token, modified by the change
 // functions.
 func tokenRequest(name string, change ...func(*decide.CreateTokenRequest)) *decide.CreateTokenRequest {
-	r := &decide.CreateTokenRequest{Lifetime: 24 * time.Hour, Token: policy.Token{Name: name, Role: "operator", Hash: [32]byte{1}}}
+	r := &decide.CreateTokenRequest{Lifetime: 24 * time.Hour, Token: record.Token{Name: name, Role: "operator", Hash: [32]byte{1}}}
 	copy(r.Token.Hash[1:], name)
 	for _, f := range change {
 		f(r)
@@ -28,33 +28,33 @@ func tokenRequest(name string, change ...func(*decide.CreateTokenRequest)) *deci
 // TestCreateTokenValidatesRoleAndFields checks that a valid request creates a token with the
 // expected principal, and that each invalid field causes exactly one violation.
 func TestCreateTokenValidatesRoleAndFields(t *testing.T) {
-	with := func(f func(*policy.Token)) func(*decide.CreateTokenRequest) {
+	with := func(f func(*record.Token)) func(*decide.CreateTokenRequest) {
 		return func(r *decide.CreateTokenRequest) { f(&r.Token) }
 	}
 	for _, row := range []struct {
 		name   string
 		change func(*decide.CreateTokenRequest)
 		field  string // field of the expected violation; empty if the token is created
-		who    policy.Principal
+		who    record.Principal
 	}{
 		{"operator", func(*decide.CreateTokenRequest) {}, "", "operator/ci;token=ci"},
-		{"detector", with(func(k *policy.Token) { k.Role = "detector" }), "", "detector/ci;token=ci"},
-		{"detector with a source", with(func(k *policy.Token) { k.Role, k.Source = "detector", "fnm-1" }), "", "detector/fnm-1;token=ci"},
-		{"customer", with(func(k *policy.Token) { k.Role, k.Customer = "customer", "solo-c" }), "", "customer/solo-c/ci;token=ci"},
-		{"unknown customer", with(func(k *policy.Token) { k.Role, k.Customer = "customer", "solo-x" }), "customer", ""},
-		{"customer role without a customer", with(func(k *policy.Token) { k.Role = "customer" }), "customer", ""},
-		{"operator of a customer", with(func(k *policy.Token) { k.Customer = "solo-c" }), "customer", ""},
-		{"operator with a source", with(func(k *policy.Token) { k.Source = "fnm-1" }), "source", ""},
-		{"admin", with(func(k *policy.Token) { k.Role = "admin" }), "role", ""},
-		{"approver", with(func(k *policy.Token) { k.Role = "approver" }), "role", ""},
-		{"member", with(func(k *policy.Token) { k.Role = "member" }), "role", ""},
-		{"no role", with(func(k *policy.Token) { k.Role = "" }), "role", ""},
-		{"no name", with(func(k *policy.Token) { k.Name = "" }), "name", ""},
-		{"a name with a token suffix", with(func(k *policy.Token) { k.Name = "a;token=b" }), "name", ""},
-		{"no hash", with(func(k *policy.Token) { k.Hash = [32]byte{} }), "hash", ""},
-		{"lifetime too long", func(r *decide.CreateTokenRequest) { r.Lifetime = policy.MaxTokenLifetime + 1 }, "lifetime", ""},
+		{"detector", with(func(k *record.Token) { k.Role = "detector" }), "", "detector/ci;token=ci"},
+		{"detector with a source", with(func(k *record.Token) { k.Role, k.Source = "detector", "fnm-1" }), "", "detector/fnm-1;token=ci"},
+		{"customer", with(func(k *record.Token) { k.Role, k.Customer = "customer", "solo-c" }), "", "customer/solo-c/ci;token=ci"},
+		{"unknown customer", with(func(k *record.Token) { k.Role, k.Customer = "customer", "solo-x" }), "customer", ""},
+		{"customer role without a customer", with(func(k *record.Token) { k.Role = "customer" }), "customer", ""},
+		{"operator of a customer", with(func(k *record.Token) { k.Customer = "solo-c" }), "customer", ""},
+		{"operator with a source", with(func(k *record.Token) { k.Source = "fnm-1" }), "source", ""},
+		{"admin", with(func(k *record.Token) { k.Role = "admin" }), "role", ""},
+		{"approver", with(func(k *record.Token) { k.Role = "approver" }), "role", ""},
+		{"member", with(func(k *record.Token) { k.Role = "member" }), "role", ""},
+		{"no role", with(func(k *record.Token) { k.Role = "" }), "role", ""},
+		{"no name", with(func(k *record.Token) { k.Name = "" }), "name", ""},
+		{"a name with a token suffix", with(func(k *record.Token) { k.Name = "a;token=b" }), "name", ""},
+		{"no hash", with(func(k *record.Token) { k.Hash = [32]byte{} }), "hash", ""},
+		{"lifetime too long", func(r *decide.CreateTokenRequest) { r.Lifetime = record.MaxTokenLifetime + 1 }, "lifetime", ""},
 		{"lifetime of zero", func(r *decide.CreateTokenRequest) { r.Lifetime = 0 }, "lifetime", ""},
-		{"negative call rate", with(func(k *policy.Token) { k.PerSecond = -1 }), "per_second", ""},
+		{"negative call rate", with(func(k *record.Token) { k.PerSecond = -1 }), "per_second", ""},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			w := finalizedWorld(t)
@@ -79,19 +79,19 @@ func TestCreateTokenValidatesRoleAndFields(t *testing.T) {
 func TestTokensAreUniqueAndEndByExpiryOrRevocation(t *testing.T) {
 	w := finalizedWorld(t)
 	w.by = "admin/root"
-	w.must(policy.Mitigated, reason.TokenMade, tokenRequest("a"))
-	w.must(policy.Refused, reason.TokenExists, tokenRequest("a", func(r *decide.CreateTokenRequest) { r.Token.Hash = [32]byte{2} }))
-	w.must(policy.Refused, reason.TokenExists, tokenRequest("a"))
-	w.must(policy.Refused, reason.TokenExists, tokenRequest("b", func(r *decide.CreateTokenRequest) { copy(r.Token.Hash[:], tokenRequest("a").Token.Hash[:]) }))
-	w.must(policy.Mitigated, reason.TokenMade, tokenRequest("c"))
-	w.must(policy.Refused, reason.UnknownToken, &decide.RevokeTokenRequest{Name: "b"})
+	w.must(record.Mitigated, reason.TokenMade, tokenRequest("a"))
+	w.must(record.Refused, reason.TokenExists, tokenRequest("a", func(r *decide.CreateTokenRequest) { r.Token.Hash = [32]byte{2} }))
+	w.must(record.Refused, reason.TokenExists, tokenRequest("a"))
+	w.must(record.Refused, reason.TokenExists, tokenRequest("b", func(r *decide.CreateTokenRequest) { copy(r.Token.Hash[:], tokenRequest("a").Token.Hash[:]) }))
+	w.must(record.Mitigated, reason.TokenMade, tokenRequest("c"))
+	w.must(record.Refused, reason.UnknownToken, &decide.RevokeTokenRequest{Name: "b"})
 	made := w.now
 	a, _ := w.s.Token("a")
 	if !a.Good(made.Add(24*time.Hour-1)) || a.Good(made.Add(24*time.Hour)) {
 		t.Errorf("Good() = %t just before 24h and %t at 24h, want true and false", a.Good(made.Add(24*time.Hour-1)), a.Good(made.Add(24*time.Hour)))
 	}
-	w.must(policy.Ended, reason.TokenRevoked, &decide.RevokeTokenRequest{Name: "c"})
-	w.must(policy.Observed, reason.NothingToDo, &decide.RevokeTokenRequest{Name: "c"})
+	w.must(record.Ended, reason.TokenRevoked, &decide.RevokeTokenRequest{Name: "c"})
+	w.must(record.Observed, reason.NothingToDo, &decide.RevokeTokenRequest{Name: "c"})
 	if c, _ := w.s.Token("c"); c.Good(made) || c.RevokedBy != "admin/root" {
 		t.Errorf("revoked token = %v, want it invalid and revoked by admin/root", c)
 	}
@@ -104,27 +104,27 @@ func TestTokensAreUniqueAndEndByExpiryOrRevocation(t *testing.T) {
 	}
 	// The name of a revoked token stays taken until the token is deleted. The leader's periodic
 	// LeaseRequest deletes the tokens that are due.
-	w.must(policy.Refused, reason.TokenExists, tokenRequest("c"))
-	w.now = made.Add(policy.TokenMemory)
-	w.must(policy.Observed, reason.Lease, &decide.LeaseRequest{})
+	w.must(record.Refused, reason.TokenExists, tokenRequest("c"))
+	w.now = made.Add(record.TokenMemory)
+	w.must(record.Observed, reason.Lease, &decide.LeaseRequest{})
 	if _, there := w.s.Token("c"); there || w.s.TokenCount() != 1 {
 		t.Errorf("TokenMemory after the revocation: token c stored = %t, TokenCount() = %d, want false and 1", there, w.s.TokenCount())
 	}
-	w.now = made.Add(policy.TokenMemory + 24*time.Hour)
-	w.must(policy.Observed, reason.Lease, &decide.LeaseRequest{})
+	w.now = made.Add(record.TokenMemory + 24*time.Hour)
+	w.must(record.Observed, reason.Lease, &decide.LeaseRequest{})
 	if w.s.TokenCount() != 0 {
 		t.Errorf("TokenMemory after the expiry: TokenCount() = %d, want 0", w.s.TokenCount())
 	}
 }
 
-// TestTokenCountIsLimitedToMaxTokens checks that a new token is refused once policy.MaxTokens
+// TestTokenCountIsLimitedToMaxTokens checks that a new token is refused once record.MaxTokens
 // tokens are stored.
 func TestTokenCountIsLimitedToMaxTokens(t *testing.T) {
 	w := finalizedWorld(t)
-	for i := range policy.MaxTokens {
-		w.must(policy.Mitigated, reason.TokenMade, tokenRequest(fmt.Sprint("t", i)))
+	for i := range record.MaxTokens {
+		w.must(record.Mitigated, reason.TokenMade, tokenRequest(fmt.Sprint("t", i)))
 	}
-	w.must(policy.Refused, reason.TokenLimit, tokenRequest("more"))
+	w.must(record.Refused, reason.TokenLimit, tokenRequest("more"))
 }
 
 // TestTokenCreatorOrUserCannotApprove checks that a request made with a token cannot be approved by
@@ -136,7 +136,7 @@ func TestTokenCreatorOrUserCannotApprove(t *testing.T) {
 	for _, row := range []struct {
 		name  string
 		first []decide.Request // requests by admin/root before the approval
-		by    policy.Principal
+		by    record.Principal
 		code  reason.Code
 		says  string
 	}{
@@ -153,10 +153,10 @@ func TestTokenCreatorOrUserCannotApprove(t *testing.T) {
 			sg.ApprovalAddresses = 1
 			w := newWorld(t, append(baseDocs(), sg)...)
 			w.by = "admin/root"
-			w.must(policy.Mitigated, reason.TokenMade, tokenRequest("ci", func(r *decide.CreateTokenRequest) { r.Token.Person = "carol" }))
+			w.must(record.Mitigated, reason.TokenMade, tokenRequest("ci", func(r *decide.CreateTokenRequest) { r.Token.Person = "carol" }))
 			k, _ := w.s.Token("ci")
 			w.by = k.Principal()
-			w.must(policy.AwaitsApproval, reason.AwaitsApproval, discard("192.0.2.3/32"))
+			w.must(record.AwaitsApproval, reason.AwaitsApproval, discard("192.0.2.3/32"))
 			w.by = "admin/root"
 			for _, r := range row.first {
 				w.decide(r)

@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -25,13 +26,13 @@ func ownNetwork(mitigate bool) *inventory.Network {
 func unassignedWorld(t *testing.T) *world {
 	t.Helper()
 	w := newWorld(t)
-	w.must(policy.Mitigated, reason.Applied, applyOf(ownNetwork(true), rtbhRouter("rtbh-1", "127.0.0.21", 100, flowspec.IPv4)))
-	w.outbound = &policy.OutboundCheck{At: w.now, Checked: ownNetwork(true).Aggregates}
+	w.must(record.Mitigated, reason.Applied, applyOf(ownNetwork(true), rtbhRouter("rtbh-1", "127.0.0.21", 100, flowspec.IPv4)))
+	w.outbound = &record.OutboundCheck{At: w.now, Checked: ownNetwork(true).Aggregates}
 	return w
 }
 
-func senderAt(address netip.Addr) policy.UnassignedSender {
-	return policy.UnassignedSender{Address: address, Network: netip.PrefixFrom(address, 24).Masked()}
+func senderAt(address netip.Addr) record.UnassignedSender {
+	return record.UnassignedSender{Address: address, Network: netip.PrefixFrom(address, 24).Masked()}
 }
 
 // TestUnassignedRulesNeedOptInAndNoOutboundTraffic checks that a signal or manual request for
@@ -50,13 +51,13 @@ func TestUnassignedRulesNeedOptInAndNoOutboundTraffic(t *testing.T) {
 		{"stale check", func(w *world) { w.now = w.now.Add(time.Minute) }, "1m0s old"},
 		{"other addresses checked", func(w *world) { w.outbound.Checked = pfxs("10.0.4.0/23") }, "for these addresses"},
 		{"gap", func(w *world) {
-			w.outbound.Gaps = map[flowspec.Family]policy.OutboundGap{flowspec.IPv4: {Problem: "no outbound flows"}}
+			w.outbound.Gaps = map[flowspec.Family]record.OutboundGap{flowspec.IPv4: {Problem: "no outbound flows"}}
 		}, "no outbound flows"},
 		{"gap in the other family", func(w *world) {
-			w.outbound.Gaps = map[flowspec.Family]policy.OutboundGap{flowspec.IPv6: {Problem: "no outbound flows"}}
+			w.outbound.Gaps = map[flowspec.Family]record.OutboundGap{flowspec.IPv6: {Problem: "no outbound flows"}}
 		}, ""},
 		{"sender", func(w *world) {
-			w.outbound.Senders = []policy.UnassignedSender{senderAt(netip.MustParseAddr("10.0.6.2"))}
+			w.outbound.Senders = []record.UnassignedSender{senderAt(netip.MustParseAddr("10.0.6.2"))}
 		}, "traffic from 10.0.6.2"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
@@ -64,8 +65,8 @@ func TestUnassignedRulesNeedOptInAndNoOutboundTraffic(t *testing.T) {
 				w := unassignedWorld(t)
 				row.change(w)
 				if row.text != "" {
-					expectText(t, w.must(policy.Refused, reason.TargetUnassigned, request).Verdict.Reason, row.text, "tidegate upstream request")
-				} else if d := w.decide(request); d.Verdict.Kind != policy.Mitigated || d.Mitigations[0].Customer != policy.UnassignedID {
+					expectText(t, w.must(record.Refused, reason.TargetUnassigned, request).Verdict.Reason, row.text, "tidegate upstream request")
+				} else if d := w.decide(request); d.Verdict.Kind != record.Mitigated || d.Mitigations[0].Customer != record.UnassignedID {
 					t.Errorf("%T: verdict = %+v, want a mitigation on unassigned space", request, d.Verdict)
 				}
 			}
@@ -75,7 +76,7 @@ func TestUnassignedRulesNeedOptInAndNoOutboundTraffic(t *testing.T) {
 
 // TestUnassignedSpaceIsNeverBlackholed checks that a blackhole is refused where rules are permitted.
 func TestUnassignedSpaceIsNeverBlackholed(t *testing.T) {
-	d := unassignedWorld(t).must(policy.Refused, reason.TargetUnassigned, blackhole("10.0.4.1/32"))
+	d := unassignedWorld(t).must(record.Refused, reason.TargetUnassigned, blackhole("10.0.4.1/32"))
 	expectText(t, d.Verdict.Reason, "never blackholed")
 }
 
@@ -83,12 +84,12 @@ func TestUnassignedSpaceIsNeverBlackholed(t *testing.T) {
 // collector, but not a lasting lack of outbound flows.
 func TestUnassignedRuleEndsAfterLongFlowDataGap(t *testing.T) {
 	w := unassignedWorld(t)
-	w.must(policy.Mitigated, reason.Started, discard("2001:db8:8000::/48"))
+	w.must(record.Mitigated, reason.Started, discard("2001:db8:8000::/48"))
 	// A gap is tolerated for less than 3 minutes.
-	w.outbound.Gaps = map[flowspec.Family]policy.OutboundGap{flowspec.IPv6: {Problem: "no flows", For: 90 * time.Second}}
-	w.must(policy.Observed, reason.NothingToDo, &decide.ReviewUnassignedRequest{})
-	w.outbound.Gaps[flowspec.IPv6] = policy.OutboundGap{Problem: "no flows", For: 3 * time.Minute}
-	w.must(policy.Ended, reason.NothingLeft, &decide.ReviewUnassignedRequest{})
+	w.outbound.Gaps = map[flowspec.Family]record.OutboundGap{flowspec.IPv6: {Problem: "no flows", For: 90 * time.Second}}
+	w.must(record.Observed, reason.NothingToDo, &decide.ReviewUnassignedRequest{})
+	w.outbound.Gaps[flowspec.IPv6] = record.OutboundGap{Problem: "no flows", For: 3 * time.Minute}
+	w.must(record.Ended, reason.NothingLeft, &decide.ReviewUnassignedRequest{})
 }
 
 // TestPropertyUnassignedRulesSpareUsedAddresses plays random requests, changes of the inventory and
@@ -106,7 +107,7 @@ func TestPropertyUnassignedRulesSpareUsedAddresses(t *testing.T) {
 		// These lists record the accepted changes independently of the State.
 		var protected, official []netip.Prefix
 		permitted := true
-		applied := func(doc inventory.Document) bool { return w.decide(applyOf(doc)).Verdict.Kind == policy.Mitigated }
+		applied := func(doc inventory.Document) bool { return w.decide(applyOf(doc)).Verdict.Kind == record.Mitigated }
 		for step := range 60 {
 			w.now = w.now.Add(5 * time.Second)
 			w.outbound.At = w.now
@@ -151,7 +152,7 @@ func TestPropertyUnassignedRulesSpareUsedAddresses(t *testing.T) {
 					if slices.ContainsFunc(protected, destination.Overlaps) {
 						t.Fatalf("seed %d, step %d: M%d covers protected space at %s", seed, step, m.ID, destination)
 					}
-					if m.Customer != policy.UnassignedID {
+					if m.Customer != record.UnassignedID {
 						continue
 					}
 					routesSeen++

@@ -7,6 +7,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // storeAtLevel replaces the State of w by one that a leader of the given level would have left. It
@@ -35,10 +36,10 @@ func (w *world) storeAtLevel(level policy.Level, docs []inventory.Document) {
 func TestOnlyTheRaiseIsDecidedBelowLevelMin(t *testing.T) {
 	w := newWorld(t)
 	w.storeAtLevel(policy.LevelDefence, baseDocs())
-	w.must(policy.Refused, reason.Level, discard("198.51.100.7/32"))
-	w.must(policy.Refused, reason.Level, &decide.FinalizeRequest{Level: policy.LevelMin - 1})
-	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMin})
-	w.must(policy.Mitigated, reason.Started, discard("198.51.100.7/32"))
+	w.must(record.Refused, reason.Level, discard("198.51.100.7/32"))
+	w.must(record.Refused, reason.Level, &decide.FinalizeRequest{Level: policy.LevelMin - 1})
+	w.must(record.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMin})
+	w.must(record.Mitigated, reason.Started, discard("198.51.100.7/32"))
 }
 
 // TestFinalizingUpgradeKeepsActiveRules checks that mitigations that overlap during the raise from
@@ -49,14 +50,14 @@ func TestFinalizingUpgradeKeepsActiveRules(t *testing.T) {
 	w.startRule(floodRule)
 	w.startRule(scannerRule)
 	w.startRule(host + "rate 1Gbps")
-	w.must(policy.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.200/32")) // 8Mbps
+	w.must(record.Mitigated, reason.Mitigated, udpFloodOn("a", "198.51.100.200/32")) // 8Mbps
 	w.storeAtLevel(policy.LevelRelease, oneRouterDocs(100))
 	// Without composition there is no overlapRule, and the manual limit of M3 wins over the
 	// policy's M4.
 	before := []string{floodRule, scannerRule, host + "rate 1Gbps"}
 	w.expectTable(before...)
 
-	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMin})
+	w.must(record.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMin})
 	w.expectTable(before...)
 	w.s = restored(t, w.s)
 	w.expectTable(before...)
@@ -64,13 +65,13 @@ func TestFinalizingUpgradeKeepsActiveRules(t *testing.T) {
 	// A stricter limit that starts after the upgrade applies until it is withdrawn.
 	later := w.startRule(host + "rate 100Mbps").Verdict.Mitigation
 	w.expectTable(floodRule, scannerRule, host+"rate 100Mbps")
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: later})
+	w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: later})
 	w.expectTable(before...)
 
 	// Withdrawing M3 uncovers the policy's limit. Restarting floodRule composes it with
 	// scannerRule.
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 3})
-	w.must(policy.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
+	w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 3})
+	w.must(record.Ended, reason.Withdrawn, &decide.WithdrawRequest{ID: 1})
 	w.startRule(floodRule)
 	w.expectTable(overlapRule, floodRule, scannerRule, host+"rate 8Mbps")
 }
@@ -82,6 +83,6 @@ func TestFinalizingUpgradeKeepsResolvedOverlaps(t *testing.T) {
 	w.startRule(floodRule)
 	w.startRule(scannerRule)
 	w.storeAtLevel(policy.LevelDefence, oneRouterDocs(100))
-	w.must(policy.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMin})
+	w.must(record.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.LevelMin})
 	w.expectTable(overlapRule, floodRule, scannerRule)
 }

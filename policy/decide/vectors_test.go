@@ -9,10 +9,10 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // catchAllWorld returns a world whose only policy discards every vector.
@@ -73,7 +73,7 @@ func TestEachVectorHasExpectedMatchesAndDescription(t *testing.T) {
 		for i, target := range []string{"198.51.100.7/32", "2001:db8:100::7/128"} {
 			t.Run(fmt.Sprint(info.Name, " ", target), func(t *testing.T) {
 				w := catchAllWorld(t)
-				m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, info.Name, pfxs(target), func(s *attack.Signal) {
+				m := w.must(record.Mitigated, reason.Mitigated, signal("a", 1, info.Name, pfxs(target), func(s *attack.Signal) {
 					if info.NeedsProtocol {
 						s.Protocols = []uint8{50}
 					}
@@ -171,7 +171,7 @@ func TestVectorRulesMatchOnlyAttackPackets(t *testing.T) {
 		for _, ends := range [][2]string{{"192.0.2.9/32", "198.51.100.7/32"}, {"2001:db8:ffff::9/128", "2001:db8:100::7/128"}} {
 			t.Run(fmt.Sprint(row.vector, " ", ends[1]), func(t *testing.T) {
 				w := catchAllWorld(t)
-				m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, row.vector, pfxs(ends[1]))).Mitigations[0]
+				m := w.must(record.Mitigated, reason.Mitigated, signal("a", 1, row.vector, pfxs(ends[1]))).Mitigations[0]
 				wire := overTheWire(t, m.Rules)
 				acts := func(p flowspec.Packet) bool {
 					p.Src, p.Dst, p.Length = pfx(ends[0]).Addr(), pfx(ends[1]).Addr(), 100
@@ -217,7 +217,7 @@ func TestVectorNotesWarnAboutSideEffects(t *testing.T) {
 			if change == nil {
 				change = func(*attack.Signal) {}
 			}
-			m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, row.vector, pfxs("198.51.100.7/32"), change)).Mitigations[0]
+			m := w.must(record.Mitigated, reason.Mitigated, signal("a", 1, row.vector, pfxs("198.51.100.7/32"), change)).Mitigations[0]
 			if notes := strings.Join(m.Notes, "\n"); !strings.Contains(notes, row.want) {
 				t.Errorf("notes = %q, want substring %q", notes, row.want)
 			}
@@ -266,7 +266,7 @@ func TestICMPRulesExemptPMTUAndNeighbourDiscovery(t *testing.T) {
 		for _, v := range []attack.Vector{attack.VectorICMPFlood, attack.VectorUnknown, attack.VectorCarpetBombing} {
 			t.Run(fmt.Sprint(v, row.target), func(t *testing.T) {
 				w := catchAllWorld(t)
-				m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, v, pfxs(row.target), func(s *attack.Signal) {
+				m := w.must(record.Mitigated, reason.Mitigated, signal("a", 1, v, pfxs(row.target), func(s *attack.Signal) {
 					if v != attack.VectorICMPFlood {
 						s.Protocols = []uint8{17, row.proto, 6}
 					}
@@ -354,7 +354,7 @@ func TestSignalHintsNarrowMatch(t *testing.T) {
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
 			w := catchAllWorld(t)
-			m := w.must(policy.Mitigated, reason.Mitigated, signal("a", 1, row.vector, pfxs("198.51.100.7/32"), row.change)).Mitigations[0]
+			m := w.must(record.Mitigated, reason.Mitigated, signal("a", 1, row.vector, pfxs("198.51.100.7/32"), row.change)).Mitigations[0]
 			var want, got []string
 			for _, text := range row.want {
 				match, err := flowspec.ParseMatch("dst 198.51.100.7/32 " + text)

@@ -3,7 +3,7 @@ package schedule
 import (
 	"testing"
 
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestPropertySignalCacheIsBounded checks that the signal cache holds at most maxCachedAttacks
@@ -11,7 +11,7 @@ import (
 func TestPropertySignalCacheIsBounded(t *testing.T) {
 	m := NewCache()
 	for i := range maxCachedAttacks * 2 {
-		m.Put(AttackKey{"fnm", itoa(i)}, CachedSignal{Last: policy.Attack{Seq: uint64(i)}})
+		m.Put(AttackKey{"fnm", itoa(i)}, CachedSignal{Last: record.Attack{Seq: uint64(i)}})
 	}
 	if n := len(m.Young) + len(m.old); n > maxCachedAttacks {
 		t.Errorf("%d attacks are cached, want at most %d", n, maxCachedAttacks)

@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // maxCachedAttacks limits the number of attacks in a Cache. The cache has two generations of
@@ -24,11 +25,11 @@ type AttackKey struct{ Source, AttackID string }
 
 // CachedSignal holds the last signal of an attack in this term, and its verdict.
 type CachedSignal struct {
-	Last    policy.Attack
-	Verdict policy.Verdict
+	Last    record.Attack
+	Verdict record.Verdict
 	// Index is the index of the State on which the signal was decided. It is 0 if that was a
 	// provisional State within a batch.
-	Index    policy.Index
+	Index    record.Index
 	Diverted *DivertedSignal // nil unless a scrubber is involved
 }
 
@@ -44,7 +45,7 @@ type CachedSignal struct {
 type Cache struct {
 	Young, old map[AttackKey]CachedSignal
 	// Reported holds the latest report about the attacks of each mitigation.
-	Reported     map[policy.MitigationID]LastReport
+	Reported     map[record.MitigationID]LastReport
 	renewalScans uint64 // number of calls to RenewalRequest
 	// RenewSoon is true if a reported mitigation may expire before the next periodic renewal check.
 	RenewSoon bool
@@ -61,7 +62,7 @@ type Cache struct {
 // attacks. It is safe for concurrent use.
 type SharedReportTimes struct {
 	mu         sync.Mutex // guards the fields below
-	at         map[policy.MitigationID]time.Time
+	at         map[record.MitigationID]time.Time
 	pruneAbove int // size above which stale times are pruned
 }
 
@@ -69,13 +70,13 @@ type SharedReportTimes struct {
 func (h *SharedReportTimes) Reset() *SharedReportTimes {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.at, h.pruneAbove = map[policy.MitigationID]time.Time{}, minPruneThreshold
+	h.at, h.pruneAbove = map[record.MitigationID]time.Time{}, minPruneThreshold
 	return h
 }
 
 // record stores the times of the given reports. When the map grows too large, it deletes the times
 // that are too old to justify an escalation step. The receiver may be nil.
-func (h *SharedReportTimes) record(reported map[policy.MitigationID]LastReport, now time.Time) {
+func (h *SharedReportTimes) record(reported map[record.MitigationID]LastReport, now time.Time) {
 	if h == nil || len(reported) == 0 {
 		return
 	}
@@ -85,14 +86,14 @@ func (h *SharedReportTimes) record(reported map[policy.MitigationID]LastReport, 
 		h.at[id] = r.At
 	}
 	if len(h.at) > h.pruneAbove {
-		maps.DeleteFunc(h.at, func(_ policy.MitigationID, at time.Time) bool { return now.Sub(at) > policy.EscalationFreshness })
+		maps.DeleteFunc(h.at, func(_ record.MitigationID, at time.Time) bool { return now.Sub(at) > record.EscalationFreshness })
 		h.pruneAbove = max(minPruneThreshold, 2*len(h.at))
 	}
 }
 
 // LastReportTime returns the time at which an attack of the mitigation was last reported, or the
 // zero time if none was.
-func (h *SharedReportTimes) LastReportTime(id policy.MitigationID) time.Time {
+func (h *SharedReportTimes) LastReportTime(id record.MitigationID) time.Time {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.at[id]
@@ -135,18 +136,18 @@ type LastReport struct {
 // MayBeLegitimate reports whether a recent signal stated that the traffic of one of the attacks may
 // be legitimate. Signals for other attacks do not override that statement.
 func (r *LastReport) MayBeLegitimate(now time.Time) bool {
-	return now.Sub(r.LegitimateAt) <= policy.EscalationFreshness
+	return now.Sub(r.LegitimateAt) <= record.EscalationFreshness
 }
 
 // predatesObserveMode reports whether an operator has set observe mode since the report. Such a
 // report justifies no further action.
-func (r *LastReport) predatesObserveMode(s *policy.State, m *policy.Mitigation) bool {
+func (r *LastReport) predatesObserveMode(s *policy.State, m *record.Mitigation) bool {
 	return !r.ObserveMode && s.InObserveMode(m)
 }
 
 // NewCache returns an empty Cache.
 func NewCache() *Cache {
-	return &Cache{Young: make(map[AttackKey]CachedSignal), Reported: make(map[policy.MitigationID]LastReport), Detectors: make(DetectorRecords)}
+	return &Cache{Young: make(map[AttackKey]CachedSignal), Reported: make(map[record.MitigationID]LastReport), Detectors: make(DetectorRecords)}
 }
 
 // Get returns the last signal of the attack k, if the cache has it.
@@ -189,7 +190,7 @@ func (m *Cache) Merge(batch *Cache, at time.Time) {
 
 // NextRenewalOrStep returns the earliest time at which the mitigation can be due for a renewal or
 // an escalation step.
-func NextRenewalOrStep(mit *policy.Mitigation) time.Time {
+func NextRenewalOrStep(mit *record.Mitigation) time.Time {
 	due := mit.Expires.Add(-mit.Lifetime / 2)
 	if step, ok := mit.StepDue(); ok {
 		return MinTime(due, step)
@@ -209,13 +210,13 @@ const LookupsPerScan = 2000
 func (m *Cache) RenewalRequest(s *policy.State, now time.Time) *decide.RenewRequest {
 	m.renewalScans++
 	parts := uint64(1 + len(m.Reported)/LookupsPerScan)
-	var due []*policy.Mitigation
+	var due []*record.Mitigation
 	for id, last := range m.Reported {
 		if now.Before(last.Due) && uint64(id)%parts != m.renewalScans%parts {
 			continue
 		}
 		mit, ok := s.Mitigation(id)
-		if !ok || mit.Phase != policy.Active || mit.Origin != policy.FromPolicy {
+		if !ok || mit.Phase != record.Active || mit.Origin != record.FromPolicy {
 			delete(m.Reported, id)
 			continue
 		}
@@ -226,7 +227,7 @@ func (m *Cache) RenewalRequest(s *policy.State, now time.Time) *decide.RenewRequ
 		}
 	}
 	// Sort so that the entry does not depend on map order.
-	slices.SortFunc(due, func(a, b *policy.Mitigation) int { return cmp.Compare(a.ID, b.ID) })
+	slices.SortFunc(due, func(a, b *record.Mitigation) int { return cmp.Compare(a.ID, b.ID) })
 	r := &decide.RenewRequest{}
 	for _, mit := range due {
 		r.IDs, r.Reported = append(r.IDs, mit.ID), append(r.Reported, m.Reported[mit.ID].RenewalAt)
@@ -249,10 +250,10 @@ const maxEscalations = 64
 // An upstream blackhole step is included only if the given loads show that the upstream's links are
 // full. Such steps are ordered by attack rate, largest first. They need not wait for escalateEvery,
 // unless they were refused for a reason other than the link load.
-func (m *Cache) EscalationRequest(s *policy.State, now time.Time, loads []policy.LinkLoad) *decide.EscalateRequest {
+func (m *Cache) EscalationRequest(s *policy.State, now time.Time, loads []record.LinkLoad) *decide.EscalateRequest {
 	r := &decide.EscalateRequest{Loads: loads}
 	full := decide.FullUpstreams(s, loads, now)
-	var upstream []policy.AttackReport
+	var upstream []record.AttackReport
 	for id, last := range m.Reported {
 		if now.Before(last.Due) {
 			continue
@@ -265,7 +266,7 @@ func (m *Cache) EscalationRequest(s *policy.State, now time.Time, loads []policy
 		if !ok || now.Before(due) {
 			continue
 		}
-		if now.Sub(last.At) > policy.EscalationFreshness || last.predatesObserveMode(s, mit) {
+		if now.Sub(last.At) > record.EscalationFreshness || last.predatesObserveMode(s, mit) {
 			continue
 		}
 		asks := s.AwaitedCircuits(mit)
@@ -274,7 +275,7 @@ func (m *Cache) EscalationRequest(s *policy.State, now time.Time, loads []policy
 		if requestedRecently && (len(asks) == 0 || blockedForOtherReason) {
 			continue
 		}
-		report := policy.AttackReport{ID: id, At: last.At, Confidence: last.Confidence, Source: last.Source, Rate: last.Rate}
+		report := record.AttackReport{ID: id, At: last.At, Confidence: last.Confidence, Source: last.Source, Rate: last.Rate}
 		report.MayBeLegitimate = last.MayBeLegitimate(now)
 		switch {
 		case len(asks) == 0:
@@ -287,7 +288,7 @@ func (m *Cache) EscalationRequest(s *policy.State, now time.Time, loads []policy
 			upstream = append(upstream, report)
 		}
 	}
-	slices.SortFunc(r.Reports, func(a, b policy.AttackReport) int { return cmp.Compare(a.ID, b.ID) })
+	slices.SortFunc(r.Reports, func(a, b record.AttackReport) int { return cmp.Compare(a.ID, b.ID) })
 	slices.SortFunc(upstream, decide.LargestFirst)
 	r.Reports = append(r.Reports[:min(len(r.Reports), maxEscalations)], upstream[:min(len(upstream), maxEscalations)]...)
 	if len(upstream) > 0 {
@@ -304,8 +305,8 @@ func (m *Cache) EscalationRequest(s *policy.State, now time.Time, loads []policy
 // OffloadRequest returns the request that updates which FlowSpec rules are offloaded to upstream
 // providers. It returns nil if there is nothing to do: no rule is offloaded, and none of the
 // providers that accept FlowSpec has a full link.
-func (m *Cache) OffloadRequest(s *policy.State, now time.Time, loads []policy.LinkLoad) *decide.OffloadRequest {
-	full := slices.ContainsFunc(loads, func(l policy.LinkLoad) bool { return decide.FillsFilteringUpstream(s, l, now) })
+func (m *Cache) OffloadRequest(s *policy.State, now time.Time, loads []record.LinkLoad) *decide.OffloadRequest {
+	full := slices.ContainsFunc(loads, func(l record.LinkLoad) bool { return decide.FillsFilteringUpstream(s, l, now) })
 	if !full && s.OffloadedCount() == 0 {
 		return nil
 	}
@@ -318,7 +319,7 @@ func (m *Cache) OffloadRequest(s *policy.State, now time.Time, loads []policy.Li
 		if mit, ok := s.Mitigation(id); !ok || last.predatesObserveMode(s, mit) {
 			continue
 		}
-		r.Reports = append(r.Reports, policy.AttackReport{ID: id, At: last.At, Source: last.Source, Rate: last.Rate})
+		r.Reports = append(r.Reports, record.AttackReport{ID: id, At: last.At, Source: last.Source, Rate: last.Rate})
 	}
 	return r
 }
@@ -331,13 +332,13 @@ func (m *Cache) attackRateUpperBound(s *policy.State, now time.Time) (all flowsp
 		return 0
 	}
 	for mit := range s.Active() { // The attack rate of a manual mitigation is not tracked either.
-		if mit.Origin != policy.FromPolicy && mit.Action.Upstreams == "" {
+		if mit.Origin != record.FromPolicy && mit.Action.Upstreams == "" {
 			return 0
 		}
 	}
 	for id, last := range m.Reported {
 		mit, ok := s.Mitigation(id)
-		if !ok || mit.Phase != policy.Active || now.Sub(last.At) > policy.EscalationFreshness {
+		if !ok || mit.Phase != record.Active || now.Sub(last.At) > record.EscalationFreshness {
 			continue
 		}
 		switch {
@@ -345,7 +346,7 @@ func (m *Cache) attackRateUpperBound(s *policy.State, now time.Time) (all flowsp
 		case last.MayBeLegitimate(now):
 			// Possibly legitimate traffic, such as a flash crowd, is not counted. Otherwise small
 			// attacks at the same time would be blamed for the full link.
-		case last.Rate == 0 || now.Sub(last.RatelessAt) <= policy.EscalationFreshness:
+		case last.Rate == 0 || now.Sub(last.RatelessAt) <= record.EscalationFreshness:
 			return 0
 		default:
 			all += last.Rate * flowspec.BytesPerSecond(len(mit.Causes)+mit.MoreCauses)
@@ -356,11 +357,11 @@ func (m *Cache) attackRateUpperBound(s *policy.State, now time.Time) (all flowsp
 
 // latestMergedSignals returns the sequence number and digest of the last cached signal of each
 // attack that was merged into mit.
-func (m *Cache) latestMergedSignals(mit *policy.Mitigation) []policy.Attack {
-	var out []policy.Attack
+func (m *Cache) latestMergedSignals(mit *record.Mitigation) []record.Attack {
+	var out []record.Attack
 	for _, c := range mit.Causes {
-		if s, ok := m.Get(AttackKey{c.Source, c.AttackID}); ok && s.Verdict.Kind == policy.Merged && s.Verdict.Mitigation == mit.ID {
-			out = append(out, policy.Attack{Source: c.Source, AttackID: c.AttackID, Seq: s.Last.Seq, Digest: s.Last.Digest})
+		if s, ok := m.Get(AttackKey{c.Source, c.AttackID}); ok && s.Verdict.Kind == record.Merged && s.Verdict.Mitigation == mit.ID {
+			out = append(out, record.Attack{Source: c.Source, AttackID: c.AttackID, Seq: s.Last.Seq, Digest: s.Last.Digest})
 		}
 	}
 	return out
@@ -370,23 +371,23 @@ func (m *Cache) latestMergedSignals(mit *policy.Mitigation) []policy.Attack {
 // returns true if sig is outdated, or if sig repeats the cached signal and the earlier verdict is
 // still valid. The argument batchEmpty must be true only if st is a committed State without
 // provisional changes.
-func (s *CachedSignal) CachedVerdict(sig *attack.Signal, digest [32]byte, st *policy.State, batchEmpty bool, now time.Time) (policy.Verdict, bool) {
+func (s *CachedSignal) CachedVerdict(sig *attack.Signal, digest [32]byte, st *policy.State, batchEmpty bool, now time.Time) (record.Verdict, bool) {
 	if d, outdated := decide.Outdates(&s.Last, st, sig, digest, now); outdated {
 		return d.Verdict, true
 	}
 	switch {
 	case sig.Seq != s.Last.Seq || digest != s.Last.Digest:
 	case s.Verdict.Reason.Code == reason.Repetition && s.Verdict.Mitigation != 0:
-		phase := policy.Active
-		if s.Verdict.Kind == policy.AwaitsApproval {
-			phase = policy.Pending
+		phase := record.Active
+		if s.Verdict.Kind == record.AwaitsApproval {
+			phase = record.Pending
 		}
 		m, ok := st.Mitigation(s.Verdict.Mitigation)
 		return s.Verdict, ok && m.Phase == phase
-	case s.Verdict.Kind == policy.Refused || s.Verdict.Kind == policy.Observed:
+	case s.Verdict.Kind == record.Refused || s.Verdict.Kind == record.Observed:
 		return s.Verdict, batchEmpty && s.Index == st.Index()
 	}
-	return policy.Verdict{}, false
+	return record.Verdict{}, false
 }
 
 // MinTime returns the earlier of a and b.
@@ -399,6 +400,6 @@ func MinTime(a, b time.Time) time.Time {
 
 // DivertedSignal is the last signal of an attack that is diverted to a scrubber.
 type DivertedSignal struct {
-	By  policy.Principal
+	By  record.Principal
 	Sig attack.Signal
 }

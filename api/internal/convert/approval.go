@@ -4,13 +4,13 @@ import (
 	"strconv"
 
 	"github.com/tidegate/tidegate/internal/display"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // setApprovalFields copies the approval and break-glass state of a mitigation to its API message.
-func setApprovalFields(out *pb.Mitigation, m *policy.Mitigation) {
+func setApprovalFields(out *pb.Mitigation, m *record.Mitigation) {
 	out.Awaits = pendingApprovalProto(m)
 	out.ApprovedBy, out.ApprovedAt = string(m.ApprovedBy), TimeProto(m.ApprovedAt)
 	out.BreakGlass, out.BreakGlassUntil = m.BreakGlass(), TimeProto(m.BreakGlassUntil)
@@ -50,11 +50,11 @@ func parseApprovalLimits(v *Violations, out *inventory.Safeguards, in *pb.Safegu
 
 // approvalIDText returns the ID under which a verdict's request is approved, such as A3 or M17. It
 // returns "" if the verdict involves no approval.
-func approvalIDText(v policy.Verdict) string {
+func approvalIDText(v record.Verdict) string {
 	switch {
 	case v.Approval != 0:
 		return FormatApproval(v.Approval)
-	case v.Kind == policy.AwaitsApproval:
+	case v.Kind == record.AwaitsApproval:
 		return FormatID(v.Mitigation)
 	}
 	return ""
@@ -62,8 +62,8 @@ func approvalIDText(v policy.Verdict) string {
 
 // pendingApprovalProto converts the request of m that awaits approval. It returns nil if there is none, or
 // if m has ended.
-func pendingApprovalProto(m *policy.Mitigation) *pb.Awaiting {
-	if m.Awaits.Kind == "" || m.Phase == policy.Over {
+func pendingApprovalProto(m *record.Mitigation) *pb.Awaiting {
+	if m.Awaits.Kind == "" || m.Phase == record.Over {
 		return nil
 	}
 	return &pb.Awaiting{
@@ -73,7 +73,7 @@ func pendingApprovalProto(m *policy.Mitigation) *pb.Awaiting {
 }
 
 // FormatApproval formats an approval ID, such as A3. It returns "" for 0.
-func FormatApproval(id policy.ApprovalID) string {
+func FormatApproval(id record.ApprovalID) string {
 	if id == 0 {
 		return ""
 	}

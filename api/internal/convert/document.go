@@ -15,11 +15,11 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/internal/config/profiledoc"
 	"github.com/tidegate/tidegate/internal/config/userinput"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -467,7 +467,7 @@ func PlanProto(p *decide.ApplyPlan) *pb.Plan {
 		}
 		return out
 	}
-	ids := func(list []policy.MitigationID) []string {
+	ids := func(list []record.MitigationID) []string {
 		var out []string
 		for _, id := range list {
 			out = append(out, FormatID(id))

@@ -10,8 +10,8 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/config/spelling"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -21,7 +21,7 @@ import (
 func (v *Violations) ParseExceptionLifetime(in *pb.WithdrawRequest) time.Duration {
 	lifetime := v.ParseDuration("legitimate_for", in.GetLegitimateFor(), false)
 	if in.GetLegitimate() {
-		return cmp.Or(lifetime, policy.DefaultExceptionLifetime)
+		return cmp.Or(lifetime, record.DefaultExceptionLifetime)
 	}
 	if lifetime != 0 {
 		v.Add("legitimate_for", "it sets the lifetime of an exception, but no exception is requested",
@@ -31,7 +31,7 @@ func (v *Violations) ParseExceptionLifetime(in *pb.WithdrawRequest) time.Duratio
 }
 
 // ExceptionProto converts an exception for legitimate traffic to its API form.
-func ExceptionProto(x *policy.Exception) *pb.Exception {
+func ExceptionProto(x *record.Exception) *pb.Exception {
 	out := &pb.Exception{
 		Id:       x.ID(),
 		Customer: string(x.Customer),
@@ -60,7 +60,7 @@ func AddExceptionRequest(v *Violations, in *pb.AddExceptionRequest) *decide.AddE
 		From:     v.ParseTime("starts", in.GetStarts()),
 		Until:    v.ParseTime("expires", in.GetExpires()),
 		Lifetime: v.ParseDuration("lifetime", in.GetLifetime(), false),
-		Bounds:   policy.ExceptionBounds{BitsPerSecond: in.GetMaxBitsPerSecond(), Sources: in.GetMaxSources()},
+		Bounds:   record.ExceptionBounds{BitsPerSecond: in.GetMaxBitsPerSecond(), Sources: in.GetMaxSources()},
 	}
 	if rate := in.GetMaxBitsPerSecond(); rate <= 0 || math.IsNaN(rate) || math.IsInf(rate, 0) {
 		v.Add("max_bits_per_second", "the rate must be positive", "write the highest rate that you expect")

@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -71,7 +72,7 @@ func stepsProto(in []inventory.Step) []*pb.Step {
 
 // setLifecycleFields copies the escalation state, the timers and the event history of a mitigation
 // to its API message.
-func setLifecycleFields(out *pb.Mitigation, s *policy.State, m *policy.Mitigation) {
+func setLifecycleFields(out *pb.Mitigation, s *policy.State, m *record.Mitigation) {
 	out.Ladder = stepsProto(m.Ladder)
 	if len(m.Ladder) > 0 {
 		out.Step, out.StepSince = uint32(m.Step)+1, TimeProto(m.StepSince)
@@ -87,7 +88,7 @@ func setLifecycleFields(out *pb.Mitigation, s *policy.State, m *policy.Mitigatio
 	if m.Quiet > 0 {
 		out.QuietTime = DurationProto(m.QuietTime())
 	}
-	if m.Phase == policy.Ending {
+	if m.Phase == record.Ending {
 		out.EndsAt = TimeProto(m.EndsAt)
 	}
 	if until, ok := m.HeldUntil(); ok {
@@ -98,7 +99,7 @@ func setLifecycleFields(out *pb.Mitigation, s *policy.State, m *policy.Mitigatio
 
 // historyProto returns the events of m in chronological order, including its start and, if it has
 // ended, its end.
-func historyProto(m *policy.Mitigation) []*pb.Event {
+func historyProto(m *record.Mitigation) []*pb.Event {
 	out := []*pb.Event{{
 		At: TimeProto(m.Created), What: firstEventKind(m), By: string(m.By), Code: string(m.Reason.Code), Text: firstEventText(m),
 	}}
@@ -108,7 +109,7 @@ func historyProto(m *policy.Mitigation) []*pb.Event {
 			Text: display.RoundRatesUnlessQuoted(string(ev.By), ev.Text),
 		})
 	}
-	if m.Phase == policy.Over {
+	if m.Phase == record.Over {
 		out = append(out, &pb.Event{
 			At: TimeProto(m.EndedAt), Index: uint64(m.Changed), What: "ended", By: string(m.EndedBy), Code: string(m.End),
 			Text: display.RoundRatesUnlessQuoted(string(m.EndedBy), m.EndNote),
@@ -119,8 +120,8 @@ func historyProto(m *policy.Mitigation) []*pb.Event {
 
 // firstEventKind returns the kind of a mitigation's first event: "requested" if it initially
 // awaited approval, and "started" otherwise.
-func firstEventKind(m *policy.Mitigation) string {
-	if len(m.History) > 0 && m.History[0].What == policy.EventAsked && m.History[0].At.Equal(m.Created) {
+func firstEventKind(m *record.Mitigation) string {
+	if len(m.History) > 0 && m.History[0].What == record.EventAsked && m.History[0].At.Equal(m.Created) {
 		return "requested"
 	}
 	return "started"
@@ -136,7 +137,7 @@ func parseMode(s string) inventory.Mode {
 }
 
 // firstEventText returns a one-line description of a mitigation's initial action and its reason.
-func firstEventText(m *policy.Mitigation) string {
+func firstEventText(m *record.Mitigation) string {
 	action := m.Action
 	if len(m.Ladder) > 0 {
 		action = m.Ladder[0].Action

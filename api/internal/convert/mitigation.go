@@ -19,6 +19,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -162,7 +163,7 @@ func ExemptionProto(e space.Exemption) *pb.Exemption {
 
 // MitigationProto converts a mitigation to its API form. From the cluster state s, it adds the
 // receiving routers, the total rate limit, and the rules that other mitigations override.
-func MitigationProto(s *policy.State, m *policy.Mitigation) *pb.Mitigation {
+func MitigationProto(s *policy.State, m *record.Mitigation) *pb.Mitigation {
 	out := &pb.Mitigation{
 		Id:          FormatID(m.ID),
 		Customer:    string(m.Customer),
@@ -208,7 +209,7 @@ func MitigationProto(s *policy.State, m *policy.Mitigation) *pb.Mitigation {
 	for _, c := range m.Causes {
 		out.Causes = append(out.Causes, &pb.Cause{Source: c.Source, AttackId: c.AttackID, Since: TimeProto(c.Since)})
 	}
-	if m.Announced() || m.Phase == policy.Pending {
+	if m.Announced() || m.Phase == record.Pending {
 		// For a pending mitigation, list the routers that would receive it.
 		out.Routers = s.Receivers(m)
 	}
@@ -227,9 +228,9 @@ func MitigationProto(s *policy.State, m *policy.Mitigation) *pb.Mitigation {
 // overridingMitigation returns the ID of the mitigation that overrides rule r of mitigation m, or 0
 // if there is none. Another mitigation overrides the rule if its own rules cover it, or if it
 // shares the route and its different actions are the ones announced.
-func overridingMitigation(s *policy.State, m *policy.Mitigation, r *flowspec.Rule) policy.MitigationID {
+func overridingMitigation(s *policy.State, m *record.Mitigation, r *flowspec.Rule) record.MitigationID {
 	for _, o := range m.Overlaps {
-		if o.Kind == policy.OverlapCovered && m.Announced() && o.Rule.Equal(*r) {
+		if o.Kind == record.OverlapCovered && m.Announced() && o.Rule.Equal(*r) {
 			return o.With
 		}
 	}
@@ -245,7 +246,7 @@ func overridingMitigation(s *policy.State, m *policy.Mitigation, r *flowspec.Rul
 
 // setRateFields sets two fields of a mitigation's API message: the highest rate limit of any one
 // rule, and the total of all rules' limits multiplied by the number of routers.
-func setRateFields(out *pb.Mitigation, m *policy.Mitigation, routers int) {
+func setRateFields(out *pb.Mitigation, m *record.Mitigation, routers int) {
 	var sum, most float64
 	for _, r := range m.Rules {
 		for _, a := range r.Actions {
@@ -278,11 +279,11 @@ func ReceivingRouters(s *policy.State, k wanted.Kind, groups []string, f flowspe
 	return out
 }
 
-func originText(o policy.Origin) string {
+func originText(o record.Origin) string {
 	switch o {
-	case policy.FromPolicy:
+	case record.FromPolicy:
 		return "policy"
-	case policy.FromOperator:
+	case record.FromOperator:
 		return "operator"
 	default:
 		return ""
@@ -290,15 +291,15 @@ func originText(o policy.Origin) string {
 }
 
 // PhaseText returns the API name of a mitigation phase.
-func PhaseText(p policy.Phase) string {
+func PhaseText(p record.Phase) string {
 	switch p {
-	case policy.Active:
+	case record.Active:
 		return "active"
-	case policy.Over:
+	case record.Over:
 		return "over"
-	case policy.Ending:
+	case record.Ending:
 		return "ending"
-	case policy.Pending:
+	case record.Pending:
 		return "pending"
 	default:
 		return ""

@@ -4,9 +4,9 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -114,7 +114,7 @@ func policyProto(x *inventory.Policy) *pb.Policy {
 	return out
 }
 
-func nearMissesProto(list []policy.NearMiss) []*pb.NearMiss {
+func nearMissesProto(list []record.NearMiss) []*pb.NearMiss {
 	var out []*pb.NearMiss
 	for _, n := range list {
 		out = append(out, &pb.NearMiss{Policy: n.Policy, Why: n.Why})

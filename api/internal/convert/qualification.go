@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -29,10 +30,10 @@ func FinishQualificationRequest(v *Violations, in *pb.FinishQualificationRequest
 		return out
 	}
 	for i, c := range in.GetChecks() {
-		result := policy.CheckResult{
+		result := record.CheckResult{
 			Name:    c.GetName(),
 			Rules:   v.parseTestRules(indexedField("checks", i)+".rules", c.GetRules()),
-			Outcome: policy.CheckOutcome(c.GetOutcome()),
+			Outcome: record.CheckOutcome(c.GetOutcome()),
 			Detail:  c.GetDetail(),
 			Caveat:  c.GetCaveat(),
 			TooLong: c.GetTooLong(),

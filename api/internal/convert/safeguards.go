@@ -3,6 +3,7 @@ package convert
 import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -118,7 +119,7 @@ func FreezeProto(s *policy.State) *pb.Freeze {
 }
 
 // QuarantineProto converts the quarantine of a detector.
-func QuarantineProto(q *policy.Quarantine) *pb.Quarantine {
+func QuarantineProto(q *record.Quarantine) *pb.Quarantine {
 	return &pb.Quarantine{
 		Detector: q.Source, By: string(q.By), Reason: q.Reason, Since: TimeProto(q.Since), Until: TimeProto(q.Until), Automatic: q.Automatic,
 	}

@@ -2,8 +2,8 @@ package convert
 
 import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -55,7 +55,7 @@ func scrubberTargetProto(t inventory.ScrubberTarget) *pb.ScrubberTarget {
 }
 
 // ScrubberStatusProto converts the state of a scrubber.
-func ScrubberStatusProto(d *inventory.Scrubber, r policy.ScrubberReport) *pb.ScrubberStatus {
+func ScrubberStatusProto(d *inventory.Scrubber, r record.ScrubberReport) *pb.ScrubberStatus {
 	out := &pb.ScrubberStatus{
 		Name: d.Name, State: string(r.State), Since: TimeProto(r.Since), Problem: r.Problem,
 		CapacityBitsPerSecond: 8 * float64(d.Capacity), Unmeasured: uint32(r.Unmeasured),

@@ -7,9 +7,9 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/config/spelling"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -110,7 +110,7 @@ func detectorProto(x *inventory.Detector) *pb.Detector {
 // setCollateralFields sets the fields of a mitigation's API message that concern collateral damage:
 // the exempted services, the detectors' confidence, and the addresses that are mitigated although
 // no detector reported them as targets.
-func setCollateralFields(out *pb.Mitigation, m *policy.Mitigation) {
+func setCollateralFields(out *pb.Mitigation, m *record.Mitigation) {
 	for _, s := range m.Services {
 		out.Spared = append(out.Spared, s.Text())
 	}

@@ -8,9 +8,9 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/display"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -117,7 +117,7 @@ func rangesFromProto(list []*pb.Range) []flowspec.Range {
 }
 
 // VerdictProto converts the verdict on a signal or request to its API form.
-func VerdictProto(in policy.Verdict) *pb.Verdict {
+func VerdictProto(in record.Verdict) *pb.Verdict {
 	out := &pb.Verdict{
 		Code:       string(in.Reason.Code),
 		Text:       display.RoundRates(in.Reason.Text),
@@ -125,27 +125,27 @@ func VerdictProto(in policy.Verdict) *pb.Verdict {
 		Kind:       verdictKind(in.Kind),
 		Approval:   approvalIDText(in),
 	}
-	if in.Kind == policy.Retry {
+	if in.Kind == record.Retry {
 		out.RetryAfter = DurationProto(in.RetryAfter)
 	}
 	return out
 }
 
-func verdictKind(k policy.VerdictKind) pb.VerdictKind {
+func verdictKind(k record.VerdictKind) pb.VerdictKind {
 	switch k {
-	case policy.Mitigated:
+	case record.Mitigated:
 		return pb.VerdictKind_VERDICT_KIND_MITIGATED
-	case policy.Merged:
+	case record.Merged:
 		return pb.VerdictKind_VERDICT_KIND_MERGED
-	case policy.Observed:
+	case record.Observed:
 		return pb.VerdictKind_VERDICT_KIND_OBSERVED
-	case policy.Ended:
+	case record.Ended:
 		return pb.VerdictKind_VERDICT_KIND_ENDED
-	case policy.Refused:
+	case record.Refused:
 		return pb.VerdictKind_VERDICT_KIND_REFUSED
-	case policy.Retry:
+	case record.Retry:
 		return pb.VerdictKind_VERDICT_KIND_RETRY
-	case policy.AwaitsApproval:
+	case record.AwaitsApproval:
 		return pb.VerdictKind_VERDICT_KIND_PENDING
 	default:
 		return pb.VerdictKind_VERDICT_KIND_UNSPECIFIED

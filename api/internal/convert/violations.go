@@ -22,9 +22,9 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/config/spelling"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/links"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -253,18 +253,18 @@ func describeMatchError(err error, shift int) (problem, fix string) {
 }
 
 // ParseMitigationID parses a required mitigation ID, such as M17.
-func (v *Violations) ParseMitigationID(field, s string) policy.MitigationID {
+func (v *Violations) ParseMitigationID(field, s string) record.MitigationID {
 	if s == "" {
 		v.Add(field, "it is missing", "write an id as the list shows it, such as M17")
 		return 0
 	}
 	_, n, err := spelling.ID(s, "M")
 	v.AcceptOrRecordError(field, err)
-	return policy.MitigationID(n)
+	return record.MitigationID(n)
 }
 
 // FormatID formats a mitigation ID, such as M17. It returns "" for 0.
-func FormatID(id policy.MitigationID) string {
+func FormatID(id record.MitigationID) string {
 	if id == 0 {
 		return ""
 	}
@@ -278,12 +278,12 @@ func (v *Violations) AddInvalidPageToken() {
 
 // ParseApprovalID parses the ID of a mitigation or of an approval request, such as M17 or A3. If s is
 // valid, exactly one of the results is nonzero.
-func (v *Violations) ParseApprovalID(field, s string) (m policy.MitigationID, o policy.ApprovalID) {
+func (v *Violations) ParseApprovalID(field, s string) (m record.MitigationID, o record.ApprovalID) {
 	letter, n, err := spelling.ID(s, "MA")
 	if !v.AcceptOrRecordError(field, err) || letter == 'M' {
-		return policy.MitigationID(n), 0
+		return record.MitigationID(n), 0
 	}
-	return 0, policy.ApprovalID(n)
+	return 0, record.ApprovalID(n)
 }
 
 // ValidateDetectorName adds a violation if name is not a valid detector name.

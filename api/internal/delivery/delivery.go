@@ -17,12 +17,13 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // MissingRulesReason explains why m is not enforced although routers have working sessions: none of
 // those routers has any of its rules. It returns "" if one of them has or may have a rule.
-func (s *ClusterSessions) MissingRulesReason(m *policy.Mitigation, routers []incident.Delivery) (why string) {
+func (s *ClusterSessions) MissingRulesReason(m *record.Mitigation, routers []incident.Delivery) (why string) {
 	for _, d := range routers {
 		if up, _ := s.anyRouterReceives([]string{d.Router}, convert.FamilyName(m.Family())); !up {
 			continue
@@ -51,7 +52,7 @@ type RecipientSessions struct {
 
 // RecipientSessionsOf returns the state of the sessions with the routers that should receive the
 // rules of m.
-func (s *ClusterSessions) RecipientSessionsOf(st *policy.State, m *policy.Mitigation, now time.Time) *RecipientSessions {
+func (s *ClusterSessions) RecipientSessionsOf(st *policy.State, m *record.Mitigation, now time.Time) *RecipientSessions {
 	r := &RecipientSessions{Recipients: st.Receivers(m)}
 	r.Routers = UnquarantinedRouters(st, m, r.Recipients)
 	r.Up, _ = s.anyRouterReceives(r.Routers, convert.FamilyName(m.Family()))
@@ -60,7 +61,7 @@ func (s *ClusterSessions) RecipientSessionsOf(st *policy.State, m *policy.Mitiga
 }
 
 // UnquarantinedRouters returns the recipients at which at least one rule of m is not quarantined.
-func UnquarantinedRouters(st *policy.State, m *policy.Mitigation, recipients []string) []string {
+func UnquarantinedRouters(st *policy.State, m *record.Mitigation, recipients []string) []string {
 	if st.QuarantinedRuleCount() == 0 {
 		return recipients
 	}
@@ -126,7 +127,7 @@ func (s *ClusterSessions) lastStateChange(routers []string, now time.Time) (last
 }
 
 // NoSessionReason explains why no session delivers m to any of the routers.
-func (s *ClusterSessions) NoSessionReason(m *policy.Mitigation, routers []string) string {
+func (s *ClusterSessions) NoSessionReason(m *record.Mitigation, routers []string) string {
 	text := "no router has a session"
 	for _, name := range routers {
 		for _, p := range s.ByRouter[name] {

@@ -9,6 +9,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -44,7 +45,7 @@ func (v *View) StoreRuleStates(nodes []NodeStatus) {
 
 // DeliveryFromSessions determines whether a router has the rules of m from the state of its
 // sessions, without examining individual rules.
-func (v *View) DeliveryFromSessions(m *policy.Mitigation, router string) incident.Delivery {
+func (v *View) DeliveryFromSessions(m *record.Mitigation, router string) incident.Delivery {
 	d := incident.Delivery{Router: router}
 	up, all := v.Sessions.anyRouterReceives([]string{router}, convert.FamilyName(m.Family()))
 	since, known := v.Sessions.lastStateChange([]string{router}, v.Evidence.now)
@@ -62,7 +63,7 @@ func (v *View) DeliveryFromSessions(m *policy.Mitigation, router string) inciden
 // NeedsRuleLookup reports whether examining the individual rules of m could improve d, the result
 // of DeliveryFromSessions. That includes a router without a session that reports counters, because
 // it may have kept its rules.
-func (v *View) NeedsRuleLookup(m *policy.Mitigation, d incident.Delivery) bool {
+func (v *View) NeedsRuleLookup(m *record.Mitigation, d incident.Delivery) bool {
 	_, reports := v.MayLackRules[d.Router]
 	if d.Presence == incident.PresenceUnknown || d.Presence == incident.HasNone && reports {
 		return true
@@ -72,7 +73,7 @@ func (v *View) NeedsRuleLookup(m *policy.Mitigation, d incident.Delivery) bool {
 }
 
 // DeliveryFromRules refines d, the result of DeliveryFromSessions, by examining each rule of m.
-func (v *View) DeliveryFromRules(m *policy.Mitigation, d incident.Delivery) incident.Delivery {
+func (v *View) DeliveryFromRules(m *record.Mitigation, d incident.Delivery) incident.Delivery {
 	var missing []string
 	keys := m.Keys()
 	for _, key := range keys {
@@ -97,7 +98,7 @@ func (v *View) DeliveryFromRules(m *policy.Mitigation, d incident.Delivery) inci
 
 // missingRuleReason returns the reason why the router of d lacks the rule with the given key, or ""
 // if it has the rule or is about to receive it.
-func (v *View) missingRuleReason(m *policy.Mitigation, key flowspec.Key, d incident.Delivery) string {
+func (v *View) missingRuleReason(m *record.Mitigation, key flowspec.Key, d incident.Delivery) string {
 	id := convert.FormatID(m.ID)
 	why := d.Why
 	if v.State.IsQuarantined(d.Router, key) {

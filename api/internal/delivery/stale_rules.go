@@ -7,6 +7,7 @@ import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -56,7 +57,7 @@ func UnconfirmedProto(sessions []wanted.Unconfirmed) []*pb.UnconfirmedSession {
 
 // RoutersReceiving returns the sorted names of the routers that receive a rule of ms, including the
 // rules of earlier escalation steps that remain in force and those offloaded to providers.
-func RoutersReceiving(st *policy.State, ms []*policy.Mitigation) []string {
+func RoutersReceiving(st *policy.State, ms []*record.Mitigation) []string {
 	var out []string
 	for _, m := range ms {
 		for _, name := range m.OffloadedTo() {

@@ -16,7 +16,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // These constants are the limits and defaults for requests and responses.
@@ -80,7 +80,7 @@ type Limiter struct {
 	elapsed func() time.Duration
 
 	mu      sync.Mutex // guards buckets
-	buckets map[policy.Principal]*Bucket
+	buckets map[record.Principal]*Bucket
 }
 
 // Bucket holds one principal's token bucket and concurrency counters.
@@ -101,7 +101,7 @@ type Bucket struct {
 
 // New returns a limiter that applies l, with defaults for its unset fields.
 func New(l Limits, elapsed func() time.Duration) *Limiter {
-	return &Limiter{Limits: l.withDefaults(), elapsed: elapsed, buckets: map[policy.Principal]*Bucket{}}
+	return &Limiter{Limits: l.withDefaults(), elapsed: elapsed, buckets: map[record.Principal]*Bucket{}}
 }
 
 // ConsumeToken counts one call against the caller's rate limit. If the limit is exceeded, it

@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestEscalatedMitigationReportsNextStepAndHoldTime checks the fields next and held_until of an
@@ -21,28 +22,28 @@ import (
 // rules are announced during the suspension, its end.
 func TestEscalatedMitigationReportsNextStepAndHoldTime(t *testing.T) {
 	now := time.Unix(1e9, 0)
-	lifted := policy.Hold{Step: 2, For: 30 * time.Minute, Until: now.Add(5 * time.Minute)}
-	holds := policy.Hold{Step: 2, For: 30 * time.Minute, Until: now.Add(30 * time.Minute)}
+	lifted := record.Hold{Step: 2, For: 30 * time.Minute, Until: now.Add(5 * time.Minute)}
+	holds := record.Hold{Step: 2, For: 30 * time.Minute, Until: now.Add(30 * time.Minute)}
 	// The field step is the current index in the ladder, or -1 if no step is active, and lives is
 	// the remaining lifetime. The field want is the next step, counted from 1, and held is the time
 	// until held_until. For both, 0 means none.
 	for _, row := range []struct {
 		name  string
 		step  int
-		hold  policy.Hold
+		hold  record.Hold
 		lives time.Duration
 		want  uint32
 		held  time.Duration
 	}{
-		{"no step was lifted", 0, policy.Hold{}, time.Hour, 2, 0},
+		{"no step was lifted", 0, record.Hold{}, time.Hour, 2, 0},
 		{"step 3 was lifted to step 1", 0, lifted, time.Hour, 3, 0},
 		{"step 3 was lifted, and nothing is in its place", -1, lifted, time.Hour, 3, 5 * time.Minute},
 		{"the last step holds", 2, holds, time.Hour, 0, 30 * time.Minute},
 		{"it ends before the last step is lifted", 2, holds, 20 * time.Minute, 0, 0},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			m := &policy.Mitigation{
-				ID: 1, Customer: "uni-a", Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.9/32")}, Origin: policy.FromPolicy, Phase: policy.Active,
+			m := &record.Mitigation{
+				ID: 1, Customer: "uni-a", Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.9/32")}, Origin: record.FromPolicy, Phase: record.Active,
 				Action: attack.AskUpstream("transit-a"), Step: row.step, StepSince: now, Hold: row.hold, Expires: now.Add(row.lives),
 				Ladder: []inventory.Step{
 					{Action: attack.Action{Kind: attack.Discard}},

@@ -20,6 +20,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -139,7 +140,7 @@ func (o *Customer) visiblePrincipal(by string) string {
 	if by == "" {
 		return ""
 	}
-	if id, scoped := policy.Principal(by).Scope(); scoped && id == o.ID {
+	if id, scoped := record.Principal(by).Scope(); scoped && id == o.ID {
 		return by
 	}
 	if who, err := auth.ParseIdentity(by); err == nil {
@@ -149,7 +150,7 @@ func (o *Customer) visiblePrincipal(by string) string {
 }
 
 func (o *Customer) isOwnPrincipal(by string) bool {
-	id, scoped := policy.Principal(by).Scope()
+	id, scoped := record.Principal(by).Scope()
 	return scoped && id == o.ID
 }
 
@@ -264,7 +265,7 @@ func (o *Customer) describePendingApproval(m *pb.Mitigation) string {
 		}
 		return a
 	}
-	redacted := policy.Mitigation{
+	redacted := record.Mitigation{
 		Action: hide(stored.Action),
 		Rules:  stored.Rules,
 		Ladder: slices.Clone(stored.Ladder),

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // session holds an authenticated identity, for a browser's sign-in or for an unused sign-in link.
@@ -20,7 +21,7 @@ type session struct {
 
 	// index is the raft log index at the time of authentication. A revocation at a later index ends
 	// the session.
-	index    policy.Index
+	index    record.Index
 	expires  time.Time // expiry time, regardless of use
 	lastUsed time.Time
 }

@@ -24,6 +24,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // Timeouts of sessions and sign-in links.
@@ -87,7 +88,7 @@ func New(cfg Config, deps Deps) (*SignIn, error) {
 	}
 	s := &SignIn{
 		cfg: cfg, deps: deps, basePath: basePath,
-		sessions: newSessionStore(deps.State, maxSignIns, IdleTime, policy.MaxSignIn), links: newSessionStore(deps.State, maxLinks, LinkTime, LinkTime),
+		sessions: newSessionStore(deps.State, maxSignIns, IdleTime, record.MaxSignIn), links: newSessionStore(deps.State, maxLinks, LinkTime, LinkTime),
 	}
 	mux := http.NewServeMux()
 	if cfg.Provider != nil {

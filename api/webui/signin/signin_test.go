@@ -19,6 +19,7 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/internal/testing/faketime"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // memoryTransport serves requests in memory by host name, so that handlers run on synctest's clock.
@@ -181,7 +182,7 @@ func TestSignInLinkWorksOnceAndExpires(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
 				s := newSite(t, nil)
-				s.apply(&policy.PutToken{Token: policy.Token{Name: "eyes", Role: "viewer", Hash: [32]byte{1}, Expires: time.Now().Add(20 * time.Minute)}})
+				s.apply(&policy.PutToken{Token: record.Token{Name: "eyes", Role: "viewer", Hash: [32]byte{1}, Expires: time.Now().Add(20 * time.Minute)}})
 				var until time.Time
 				if row.proof > 0 {
 					until = time.Now().Add(row.proof)

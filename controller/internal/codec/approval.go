@@ -1,33 +1,33 @@
 package codec
 
 import (
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
 // approvalKinds returns the kinds of pending approval, indexed by their numbers in raftv1.AskKind.
-func approvalKinds() []policy.AskKind {
-	return []policy.AskKind{"", policy.AskStart, policy.AskStep, policy.AskRelax, policy.AskExtend}
+func approvalKinds() []record.AskKind {
+	return []record.AskKind{"", record.AskStart, record.AskStep, record.AskRelax, record.AskExtend}
 }
 
 // pendingRequestKinds returns the kinds of pending request, indexed by their numbers in raftv1.OrderKind.
-func pendingRequestKinds() []policy.OrderKind {
-	return []policy.OrderKind{"", policy.OrderWithdrawAll, policy.OrderApply}
+func pendingRequestKinds() []record.OrderKind {
+	return []record.OrderKind{"", record.OrderWithdrawAll, record.OrderApply}
 }
 
 // pendingRequestStatuses returns the statuses of a pending request, indexed by their numbers in
 // raftv1.OrderStatus.
-func pendingRequestStatuses() []policy.OrderStatus {
-	return []policy.OrderStatus{
-		"", policy.OrderPending, policy.OrderApproved, policy.OrderRejected, policy.OrderLapsed, policy.OrderBreakGlass,
+func pendingRequestStatuses() []record.OrderStatus {
+	return []record.OrderStatus{
+		"", record.OrderPending, record.OrderApproved, record.OrderRejected, record.OrderLapsed, record.OrderBreakGlass,
 	}
 }
 
 // packPendingApproval converts a pending approval to its protobuf form. It returns nil for the zero
 // value.
-func (c *codec) packPendingApproval(a policy.PendingApproval) *raftv1.Ask {
-	if a == (policy.PendingApproval{}) {
+func (c *codec) packPendingApproval(a record.PendingApproval) *raftv1.Ask {
+	if a == (record.PendingApproval{}) {
 		return nil
 	}
 	return &raftv1.Ask{
@@ -41,19 +41,19 @@ func (c *codec) packPendingApproval(a policy.PendingApproval) *raftv1.Ask {
 	}
 }
 
-func (c *codec) unpackPendingApproval(a *raftv1.Ask) policy.PendingApproval {
-	return policy.PendingApproval{
+func (c *codec) unpackPendingApproval(a *raftv1.Ask) record.PendingApproval {
+	return record.PendingApproval{
 		Kind:     enumToString(c, a.GetKind(), approvalKinds(), "question"),
 		Step:     convertInt[int](c, a.GetStep()),
 		Lifetime: c.unpackDuration(a.GetLifetime()),
 		Why:      unpackReason(a.GetWhy()),
-		By:       policy.Principal(a.GetBy()),
+		By:       record.Principal(a.GetBy()),
 		At:       c.unpackTime(a.GetAt()),
 		Until:    c.unpackTime(a.GetUntil()),
 	}
 }
 
-func (c *codec) packPendingRequest(o policy.PendingRequest) *raftv1.Order {
+func (c *codec) packPendingRequest(o record.PendingRequest) *raftv1.Order {
 	return &raftv1.Order{
 		Id:        uint64(o.ID),
 		Kind:      stringToEnum[raftv1.OrderKind](c, o.Kind, pendingRequestKinds(), "order"),
@@ -81,29 +81,29 @@ func (c *codec) packPendingRequest(o policy.PendingRequest) *raftv1.Order {
 	}
 }
 
-func (c *codec) unpackPendingRequest(o *raftv1.Order) policy.PendingRequest {
+func (c *codec) unpackPendingRequest(o *raftv1.Order) record.PendingRequest {
 	x := o.GetEffect()
-	return policy.PendingRequest{
-		ID:        policy.ApprovalID(o.GetId()),
+	return record.PendingRequest{
+		ID:        record.ApprovalID(o.GetId()),
 		Kind:      enumToString(c, o.GetKind(), pendingRequestKinds(), "order"),
 		Customer:  inventory.CustomerID(o.GetCustomer()),
-		UpTo:      policy.MitigationID(o.GetUpTo()),
+		UpTo:      record.MitigationID(o.GetUpTo()),
 		Documents: mapSlice(o.GetDocuments(), c.unpackDocument),
 		Prune:     o.GetPrune(),
-		Effect: policy.RequestScope{
+		Effect: record.RequestScope{
 			Ended: convertInt[int](c, x.GetEnded()), Added: convertInt[int](c, x.GetAdded()), Changed: convertInt[int](c, x.GetChanged()),
 			Removed: convertInt[int](c, x.GetRemoved()), Removals: convertInt[int](c, x.GetRemovals()),
 		},
-		By:        policy.Principal(o.GetBy()),
+		By:        record.Principal(o.GetBy()),
 		Reason:    o.GetReason(),
 		At:        c.unpackTime(o.GetAt()),
 		Until:     c.unpackTime(o.GetUntil()),
 		Why:       unpackReason(o.GetWhy()),
 		Status:    enumToString(c, o.GetStatus(), pendingRequestStatuses(), "status of a pending request"),
-		DecidedBy: policy.Principal(o.GetDecidedBy()),
+		DecidedBy: record.Principal(o.GetDecidedBy()),
 		DecidedAt: c.unpackTime(o.GetDecidedAt()),
 		Note:      o.GetNote(),
-		Changed:   policy.Index(o.GetChanged()),
+		Changed:   record.Index(o.GetChanged()),
 		Deletes: mapSlice(o.GetDeletes(), func(ref *raftv1.DocumentRef) inventory.DocumentRef {
 			return inventory.DocumentRef{Kind: enumToString(c, ref.GetKind(), DocumentKinds(), "document kind"), Name: ref.GetName()}
 		}),

@@ -2,6 +2,7 @@ package codec
 
 import (
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
@@ -18,7 +19,7 @@ func packAudit(r *policy.AuditRecord) *raftv1.AuditRecord {
 
 func (c *codec) unpackAudit(r *raftv1.AuditRecord) *policy.AuditRecord {
 	return &policy.AuditRecord{
-		Seq: r.GetSeq(), Index: policy.Index(r.GetIndex()), At: c.unpackTime(r.GetAt()), By: policy.Principal(r.GetBy()),
+		Seq: r.GetSeq(), Index: record.Index(r.GetIndex()), At: c.unpackTime(r.GetAt()), By: record.Principal(r.GetBy()),
 		RequestID: policy.RequestID(r.GetRequestId()), Reason: r.GetReason(),
 		Kinds: mapSlice(r.GetKinds(), func(k *raftv1.AuditKind) policy.AuditKind {
 			return policy.AuditKind{Kind: k.GetKind(), Count: convertInt[int](c, k.GetCount())}

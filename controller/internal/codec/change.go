@@ -5,6 +5,7 @@ import (
 
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
@@ -93,8 +94,8 @@ func (c *codec) unpackChange(ch *raftv1.Change) policy.Change {
 	case *raftv1.Change_EndMitigation:
 		end := ch.EndMitigation
 		return &policy.EndMitigation{
-			ID: policy.MitigationID(end.GetId()), Cause: enumToString(c, end.GetCause(), endCauses(), "end"),
-			By: policy.Principal(end.GetBy()), Note: end.GetNote(),
+			ID: record.MitigationID(end.GetId()), Cause: enumToString(c, end.GetCause(), endCauses(), "end"),
+			By: record.Principal(end.GetBy()), Note: end.GetNote(),
 		}
 	case *raftv1.Change_PutAttack:
 		return &policy.PutAttack{Attack: c.unpackAttack(ch.PutAttack.GetAttack())}
@@ -107,15 +108,15 @@ func (c *codec) unpackChange(ch *raftv1.Change) policy.Change {
 	case *raftv1.Change_PutOrder:
 		return &policy.PutOrder{Order: c.unpackPendingRequest(ch.PutOrder.GetOrder())}
 	case *raftv1.Change_PutScrubberStatus:
-		return &policy.PutScrubberStatus{Status: unpackFields[policy.ScrubberStatus](c, ch.PutScrubberStatus)}
+		return &policy.PutScrubberStatus{Status: unpackFields[record.ScrubberStatus](c, ch.PutScrubberStatus)}
 	case *raftv1.Change_PutException:
-		return &policy.PutException{Exception: unpackFields[policy.Exception](c, ch.PutException)}
+		return &policy.PutException{Exception: unpackFields[record.Exception](c, ch.PutException)}
 	case *raftv1.Change_PutMailedAlert:
-		return &policy.PutMailedAlert{Alert: unpackFields[policy.MailedAlert](c, ch.PutMailedAlert)}
+		return &policy.PutMailedAlert{Alert: unpackFields[record.MailedAlert](c, ch.PutMailedAlert)}
 	case *raftv1.Change_PutQualification:
-		return &policy.PutQualification{Qualification: unpackFields[policy.Qualification](c, ch.PutQualification)}
+		return &policy.PutQualification{Qualification: unpackFields[record.Qualification](c, ch.PutQualification)}
 	case *raftv1.Change_PutQualificationRun:
-		return &policy.PutQualificationRun{Run: unpackFields[policy.QualificationRun](c, ch.PutQualificationRun)}
+		return &policy.PutQualificationRun{Run: unpackFields[record.QualificationRun](c, ch.PutQualificationRun)}
 	case *raftv1.Change_PutDetectionMode:
 		put := unpackFields[policy.PutDetectionMode](c, ch.PutDetectionMode)
 		return &put

@@ -21,6 +21,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
@@ -114,15 +115,15 @@ func documents() []inventory.Document {
 
 func enumMaxValues() map[reflect.Type]uint64 {
 	return map[reflect.Type]uint64{
-		reflect.TypeFor[policy.Origin]():          uint64(len(raftv1.Origin_name) - 1),
-		reflect.TypeFor[policy.Phase]():           uint64(len(raftv1.Phase_name) - 1),
+		reflect.TypeFor[record.Origin]():          uint64(len(raftv1.Origin_name) - 1),
+		reflect.TypeFor[record.Phase]():           uint64(len(raftv1.Phase_name) - 1),
 		reflect.TypeFor[attack.ActionKind]():      uint64(len(raftv1.ActionKind_name) - 1),
-		reflect.TypeFor[policy.VerdictKind]():     uint64(len(raftv1.VerdictKind_name) - 1),
+		reflect.TypeFor[record.VerdictKind]():     uint64(len(raftv1.VerdictKind_name) - 1),
 		reflect.TypeFor[flowspec.Family]():        uint64(len(raftv1.Family_name) - 1),
 		reflect.TypeFor[flowspec.ActionType]():    uint64(len(raftv1.RuleActionType_name) - 1),
 		reflect.TypeFor[flowspec.RTForm]():        uint64(len(raftv1.RouteTargetForm_name) - 1),
 		reflect.TypeFor[wanted.Kind]():            uint64(len(raftv1.RouteKind_name) - 1),
-		reflect.TypeFor[policy.OverlapKind]():     uint64(policy.OverlapShadowed),
+		reflect.TypeFor[record.OverlapKind]():     uint64(record.OverlapShadowed),
 		reflect.TypeFor[flowspec.ComponentType](): uint64(flowspec.FlowLabel),
 	}
 }
@@ -137,17 +138,17 @@ func enumStrings(t reflect.Type) []string {
 		return convertStrings[string](blockKinds())
 	case reflect.TypeFor[inventory.Validation]():
 		return convertStrings[string](validationModes())
-	case reflect.TypeFor[policy.EndCause]():
+	case reflect.TypeFor[record.EndCause]():
 		return convertStrings[string](endCauses())
 	case reflect.TypeFor[space.ExemptionKind]():
 		return convertStrings[string](exemptionKinds())
-	case reflect.TypeFor[policy.AskKind]():
+	case reflect.TypeFor[record.AskKind]():
 		return convertStrings[string](approvalKinds())
-	case reflect.TypeFor[policy.OrderKind]():
+	case reflect.TypeFor[record.OrderKind]():
 		return convertStrings[string](pendingRequestKinds())
-	case reflect.TypeFor[policy.ScrubberState]():
-		return []string{"", string(policy.ScrubberUp), string(policy.ScrubberDown), string(policy.ScrubberUnknown)}
-	case reflect.TypeFor[policy.OrderStatus]():
+	case reflect.TypeFor[record.ScrubberState]():
+		return []string{"", string(record.ScrubberUp), string(record.ScrubberDown), string(record.ScrubberUnknown)}
+	case reflect.TypeFor[record.OrderStatus]():
 		return convertStrings[string](pendingRequestStatuses())
 	}
 	return nil
@@ -182,7 +183,7 @@ func TestEveryChangeRoundTripsThroughLog(t *testing.T) {
 			} else if d, ok := v.Interface().(*policy.PutDocument); ok {
 				d.Document = &inventory.Customer{}
 			} else if m, ok := v.Interface().(*policy.PutMitigation); ok {
-				m.Mitigation = &policy.Mitigation{}
+				m.Mitigation = &record.Mitigation{}
 			}
 			ch, ok := v.Interface().(policy.Change)
 			if !ok {
@@ -371,7 +372,7 @@ func TestPackerRejectsOversizedAndInvalidEntries(t *testing.T) {
 		{By: "operator/\xff"},
 		{Changes: []policy.Change{nil}},
 		{Changes: []policy.Change{&policy.PutDocument{}}},
-		{Changes: []policy.Change{&policy.PutMitigation{Mitigation: &policy.Mitigation{Phase: 9}}}},
+		{Changes: []policy.Change{&policy.PutMitigation{Mitigation: &record.Mitigation{Phase: 9}}}},
 		{Changes: []policy.Change{&policy.DeleteDocument{Ref: inventory.DocumentRef{Kind: "Nonsense"}}}},
 		{Changes: []policy.Change{&policy.PutDocument{Document: &inventory.Router{Carries: 99}}}},
 		{Changes: []policy.Change{&policy.PutDocument{Document: &inventory.Detector{Note: "\xff"}}}},
@@ -457,7 +458,7 @@ func eachMessage(m protoreflect.Message, f func(protoreflect.Message)) {
 	}
 }
 
-const operator policy.Principal = "operator/alice"
+const operator record.Principal = "operator/alice"
 
 // cmpNetip returns options that compare netip values with ==, and treat nil and empty slices and
 // maps as equal.

@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/table"
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
@@ -167,8 +168,8 @@ func (c *codec) checkEnumValue(v reflect.Value) {
 		convertEnum[int32](c, *x, raftv1.RouteTargetForm_name, "form of a route target")
 	case *wanted.Kind:
 		convertEnum[int32](c, *x, raftv1.RouteKind_name, "kind of route")
-	case *policy.ScrubberState:
-		stringToEnum[int32](c, *x, []policy.ScrubberState{policy.ScrubberUp, policy.ScrubberDown, policy.ScrubberUnknown}, "health of a scrubber")
+	case *record.ScrubberState:
+		stringToEnum[int32](c, *x, []record.ScrubberState{record.ScrubberUp, record.ScrubberDown, record.ScrubberUnknown}, "health of a scrubber")
 	case *inventory.LinkState:
 		stringToEnum[int32](c, *x, linkStates(), "link state")
 	case *inventory.BlockKind:

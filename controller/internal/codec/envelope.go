@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
@@ -29,14 +30,14 @@ const (
 // Envelope is one decoded command of the raft log, which holds a batch of decisions.
 type Envelope struct {
 	Level uint32
-	Base  policy.Index // log index of the previous command
+	Base  record.Index // log index of the previous command
 	At    time.Time
 	Items []Item
 }
 
 // Item holds the changes of one decision within an Envelope.
 type Item struct {
-	By        policy.Principal
+	By        record.Principal
 	Reason    string
 	RequestID policy.RequestID
 	Changes   []policy.Change
@@ -110,7 +111,7 @@ func (e *tooLargeError) Is(target error) bool { return target == ErrTooLarge }
 
 // Pack encodes a log entry from items that PackItem has encoded. It returns ErrTooLarge if the body
 // exceeds 8 MiB compressed or 64 MiB uncompressed.
-func (p *Packer) Pack(base policy.Index, at time.Time, items [][]byte) ([]byte, error) {
+func (p *Packer) Pack(base record.Index, at time.Time, items [][]byte) ([]byte, error) {
 	level := max(p.level.Load(), uint32(policy.LevelFirst))
 	size := 0
 	for _, it := range items {
@@ -162,7 +163,7 @@ func (p *Packer) Unpack(b []byte) (Envelope, error) {
 		return Envelope{}, err
 	}
 	var c codec
-	out := Envelope{Level: e.GetLevel(), Base: policy.Index(e.GetBase()), At: c.unpackTime(e.GetAt())}
+	out := Envelope{Level: e.GetLevel(), Base: record.Index(e.GetBase()), At: c.unpackTime(e.GetAt())}
 	if c.err != nil {
 		return Envelope{}, c.err
 	}
@@ -204,7 +205,7 @@ func readItem(raw []byte) (Item, error) {
 		return Item{}, err
 	}
 	var c codec
-	out := Item{By: policy.Principal(it.GetBy()), Reason: it.GetReason(), RequestID: policy.RequestID(it.GetRequestId()), Raw: raw}
+	out := Item{By: record.Principal(it.GetBy()), Reason: it.GetReason(), RequestID: policy.RequestID(it.GetRequestId()), Raw: raw}
 	out.Changes = mapSlice(it.GetChanges(), c.unpackChange)
 	return out, c.err
 }

@@ -1,9 +1,9 @@
 package codec
 
 import (
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
@@ -17,17 +17,17 @@ func (c *codec) unpackStep(s *raftv1.Step) inventory.Step {
 	}
 }
 
-func packEvent(ev policy.Event) *raftv1.Event {
+func packEvent(ev record.Event) *raftv1.Event {
 	return &raftv1.Event{
 		At: packTime(ev.At), Index: uint64(ev.Index), What: string(ev.What), By: string(ev.By),
 		Reason: packReason(reason.Reason{Code: ev.Code, Text: ev.Text}),
 	}
 }
 
-func (c *codec) unpackEvent(ev *raftv1.Event) policy.Event {
+func (c *codec) unpackEvent(ev *raftv1.Event) record.Event {
 	r := unpackReason(ev.GetReason())
-	return policy.Event{
-		At: c.unpackTime(ev.GetAt()), Index: policy.Index(ev.GetIndex()), What: policy.EventKind(ev.GetWhat()), By: policy.Principal(ev.GetBy()),
+	return record.Event{
+		At: c.unpackTime(ev.GetAt()), Index: record.Index(ev.GetIndex()), What: record.EventKind(ev.GetWhat()), By: record.Principal(ev.GetBy()),
 		Code: r.Code, Text: r.Text,
 	}
 }

@@ -2,6 +2,7 @@ package codec
 
 import (
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
@@ -33,9 +34,9 @@ func (c *codec) unpackMembershipChange(ch *raftv1.Change) policy.Change {
 		return &policy.PutLevel{Level: policy.Level(ch.PutLevel.GetLevel())}
 	case *raftv1.Change_PutMember:
 		m := ch.PutMember.GetMember()
-		return &policy.PutMember{Member: policy.Member{
+		return &policy.PutMember{Member: record.Member{
 			Name: m.GetName(), RaftAddress: m.GetRaftAddress(), APIAddress: m.GetApiAddress(), Since: c.unpackTime(m.GetSince()),
-			By: policy.Principal(m.GetBy()), Removed: c.unpackTime(m.GetRemoved()), RemovedBy: policy.Principal(m.GetRemovedBy()), Why: m.GetWhy(),
+			By: record.Principal(m.GetBy()), Removed: c.unpackTime(m.GetRemoved()), RemovedBy: record.Principal(m.GetRemovedBy()), Why: m.GetWhy(),
 		}}
 	case *raftv1.Change_RemoveMember:
 		return &policy.RemoveMember{Name: ch.RemoveMember.GetName()}

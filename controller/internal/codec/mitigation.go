@@ -6,15 +6,16 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
 // endCauses returns the causes of a mitigation's end, indexed by their numbers in raftv1.EndCause.
-func endCauses() []policy.EndCause {
-	return []policy.EndCause{
-		"", policy.EndExpired, policy.EndWithdrawn, policy.EndAttackOver, policy.EndSuperseded, policy.EndNothingLeft,
-		policy.EndNotApproved, policy.EndRejected,
+func endCauses() []record.EndCause {
+	return []record.EndCause{
+		"", record.EndExpired, record.EndWithdrawn, record.EndAttackOver, record.EndSuperseded, record.EndNothingLeft,
+		record.EndNotApproved, record.EndRejected,
 	}
 }
 
@@ -25,29 +26,29 @@ func exemptionKinds() []space.ExemptionKind {
 	}
 }
 
-func packCanary(a policy.Canary) *raftv1.Canary {
-	if a == (policy.Canary{}) {
+func packCanary(a record.Canary) *raftv1.Canary {
+	if a == (record.Canary{}) {
 		return nil
 	}
 	return &raftv1.Canary{Router: a.Router, For: packDuration(a.For), Until: packTime(a.Until)}
 }
 
-func (c *codec) unpackCanary(a *raftv1.Canary) policy.Canary {
-	return policy.Canary{Router: a.GetRouter(), For: c.unpackDuration(a.GetFor()), Until: c.unpackTime(a.GetUntil())}
+func (c *codec) unpackCanary(a *raftv1.Canary) record.Canary {
+	return record.Canary{Router: a.GetRouter(), For: c.unpackDuration(a.GetFor()), Until: c.unpackTime(a.GetUntil())}
 }
 
-func packLinkHold(h policy.Hold) *raftv1.Hold {
-	if h == (policy.Hold{}) {
+func packLinkHold(h record.Hold) *raftv1.Hold {
+	if h == (record.Hold{}) {
 		return nil
 	}
 	return &raftv1.Hold{Step: int64(h.Step), For: packDuration(h.For), Until: packTime(h.Until)}
 }
 
-func (c *codec) unpackLinkHold(h *raftv1.Hold) policy.Hold {
-	return policy.Hold{Step: convertInt[int](c, h.GetStep()), For: c.unpackDuration(h.GetFor()), Until: c.unpackTime(h.GetUntil())}
+func (c *codec) unpackLinkHold(h *raftv1.Hold) record.Hold {
+	return record.Hold{Step: convertInt[int](c, h.GetStep()), For: c.unpackDuration(h.GetFor()), Until: c.unpackTime(h.GetUntil())}
 }
 
-func (c *codec) packMitigation(m *policy.Mitigation) *raftv1.Mitigation {
+func (c *codec) packMitigation(m *record.Mitigation) *raftv1.Mitigation {
 	return &raftv1.Mitigation{
 		Id:        uint64(m.ID),
 		Customer:  string(m.Customer),
@@ -67,8 +68,8 @@ func (c *codec) packMitigation(m *policy.Mitigation) *raftv1.Mitigation {
 
 		Uncomposed: m.Uncomposed,
 		FalseAlarm: m.FalseAlarm,
-		Offloads:   mapSlice(m.Offloads, func(o policy.Offload) []byte { return c.packFields(&o) }),
-		Merged:     mapSlice(m.Merged, func(r policy.MergedRule) []byte { return c.packFields(&r) }),
+		Offloads:   mapSlice(m.Offloads, func(o record.Offload) []byte { return c.packFields(&o) }),
+		Merged:     mapSlice(m.Merged, func(r record.MergedRule) []byte { return c.packFields(&r) }),
 		Targets:    mapSlice(m.Targets, packPrefix),
 		Variants:   mapSlice(m.Variants, c.packMatch),
 		Action:     c.packAction(m.Action),
@@ -81,7 +82,7 @@ func (c *codec) packMitigation(m *policy.Mitigation) *raftv1.Mitigation {
 		Expires:    packTime(m.Expires),
 		By:         string(m.By),
 		Reason:     packReason(m.Reason),
-		Causes: mapSlice(m.Causes, func(v policy.Cause) *raftv1.Cause {
+		Causes: mapSlice(m.Causes, func(v record.Cause) *raftv1.Cause {
 			return &raftv1.Cause{Source: v.Source, AttackId: v.AttackID, Since: packTime(v.Since)}
 		}),
 		MoreCauses: int64(m.MoreCauses),
@@ -101,7 +102,7 @@ func (c *codec) packMitigation(m *policy.Mitigation) *raftv1.Mitigation {
 		Capped:     packOptionalReason(m.Capped),
 
 		BreakGlassUntil: packTime(m.BreakGlassUntil),
-		NearMisses: mapSlice(m.NearMisses, func(n policy.NearMiss) *raftv1.NearMiss {
+		NearMisses: mapSlice(m.NearMisses, func(n record.NearMiss) *raftv1.NearMiss {
 			return &raftv1.NearMiss{Policy: n.Policy, Why: n.Why}
 		}),
 		Services:   mapSlice(m.Services, c.packService),
@@ -116,11 +117,11 @@ func (c *codec) packMitigation(m *policy.Mitigation) *raftv1.Mitigation {
 	}
 }
 
-func (c *codec) unpackMitigation(m *raftv1.Mitigation) *policy.Mitigation {
-	return &policy.Mitigation{
-		ID:       policy.MitigationID(m.GetId()),
+func (c *codec) unpackMitigation(m *raftv1.Mitigation) *record.Mitigation {
+	return &record.Mitigation{
+		ID:       record.MitigationID(m.GetId()),
 		Customer: inventory.CustomerID(m.GetCustomer()),
-		Origin:   convertEnum[policy.Origin](c, m.GetOrigin(), raftv1.Origin_name, "origin"),
+		Origin:   convertEnum[record.Origin](c, m.GetOrigin(), raftv1.Origin_name, "origin"),
 		Source:   m.GetSource(),
 		Targets:  c.unpackPrefixes(m.GetTargets()),
 		Variants: mapSlice(m.GetVariants(), c.unpackMatch),
@@ -130,21 +131,21 @@ func (c *codec) unpackMitigation(m *raftv1.Mitigation) *policy.Mitigation {
 		Lifetime: c.unpackDuration(m.GetLifetime()),
 		Created:  c.unpackTime(m.GetCreated()),
 		Expires:  c.unpackTime(m.GetExpires()),
-		By:       policy.Principal(m.GetBy()),
+		By:       record.Principal(m.GetBy()),
 		Reason:   unpackReason(m.GetReason()),
-		NearMisses: mapSlice(m.GetNearMisses(), func(n *raftv1.NearMiss) policy.NearMiss {
-			return policy.NearMiss{Policy: n.GetPolicy(), Why: n.GetWhy()}
+		NearMisses: mapSlice(m.GetNearMisses(), func(n *raftv1.NearMiss) record.NearMiss {
+			return record.NearMiss{Policy: n.GetPolicy(), Why: n.GetWhy()}
 		}),
-		Causes: mapSlice(m.GetCauses(), func(v *raftv1.Cause) policy.Cause {
-			return policy.Cause{Source: v.GetSource(), AttackID: v.GetAttackId(), Since: c.unpackTime(v.GetSince())}
+		Causes: mapSlice(m.GetCauses(), func(v *raftv1.Cause) record.Cause {
+			return record.Cause{Source: v.GetSource(), AttackID: v.GetAttackId(), Since: c.unpackTime(v.GetSince())}
 		}),
 		MoreCauses:      convertInt[int](c, m.GetMoreCauses()),
 		Step:            convertInt[int](c, m.GetStep()),
 		StepSince:       c.unpackTime(m.GetStepSince()),
 		History:         mapSlice(m.GetHistory(), c.unpackEvent),
 		Confidence:      m.GetConfidence(),
-		Phase:           convertEnum[policy.Phase](c, m.GetPhase(), raftv1.Phase_name, "phase"),
-		Changed:         policy.Index(m.GetChanged()),
+		Phase:           convertEnum[record.Phase](c, m.GetPhase(), raftv1.Phase_name, "phase"),
+		Changed:         record.Index(m.GetChanged()),
 		Policy:          m.GetPolicy(),
 		Vector:          attack.Vector(m.GetVector()),
 		Groups:          m.GetGroups(),
@@ -159,57 +160,57 @@ func (c *codec) unpackMitigation(m *raftv1.Mitigation) *policy.Mitigation {
 		Services:        mapSlice(m.GetServices(), c.unpackService),
 		Reported:        c.unpackPrefixes(m.GetReported()),
 		Awaits:          c.unpackPendingApproval(m.GetAwaits()),
-		ApprovedBy:      policy.Principal(m.GetApprovedBy()),
+		ApprovedBy:      record.Principal(m.GetApprovedBy()),
 		ApprovedAt:      c.unpackTime(m.GetApprovedAt()),
 		BreakGlassUntil: c.unpackTime(m.GetBreakGlassUntil()),
 		Capped:          unpackReason(m.GetCapped()),
 		Canary:          c.unpackCanary(m.GetCanary()),
-		Replaces:        policy.MitigationID(m.GetReplaces()),
+		Replaces:        record.MitigationID(m.GetReplaces()),
 		Notices:         mapSlice(m.GetNotices(), c.unpackNotice),
 		Edges:           m.GetEdges(),
 		Hold:            c.unpackLinkHold(m.GetHold()),
 		Overlaps:        mapSlice(m.GetOverlaps(), c.unpackOverlap),
 		Kept:            mapSlice(m.GetKept(), c.unpackKeptStep),
 		NarrowAt:        c.unpackTime(m.GetNarrowAt()),
-		Diversion:       unpackFields[policy.Diversion](c, m.GetDiversion()),
+		Diversion:       unpackFields[record.Diversion](c, m.GetDiversion()),
 		Uncomposed:      m.GetUncomposed(),
 		FalseAlarm:      m.GetFalseAlarm(),
-		Offloads:        mapSlice(m.GetOffloads(), func(b []byte) policy.Offload { return unpackFields[policy.Offload](c, b) }),
-		Merged:          mapSlice(m.GetMerged(), func(b []byte) policy.MergedRule { return unpackFields[policy.MergedRule](c, b) }),
+		Offloads:        mapSlice(m.GetOffloads(), func(b []byte) record.Offload { return unpackFields[record.Offload](c, b) }),
+		Merged:          mapSlice(m.GetMerged(), func(b []byte) record.MergedRule { return unpackFields[record.MergedRule](c, b) }),
 		End:             enumToString(c, m.GetEnd(), endCauses(), "end"),
 		EndedAt:         c.unpackTime(m.GetEndedAt()),
-		EndedBy:         policy.Principal(m.GetEndedBy()),
+		EndedBy:         record.Principal(m.GetEndedBy()),
 		EndNote:         m.GetEndNote(),
 	}
 }
 
-func (c *codec) packOverlap(o policy.Overlap) *raftv1.Overlap {
+func (c *codec) packOverlap(o record.Overlap) *raftv1.Overlap {
 	return &raftv1.Overlap{Kind: uint32(o.Kind), At: packPrefix(o.At), With: uint64(o.With), Rule: c.packRule(o.Rule), Via: c.packMatch(o.Via), Why: o.Why}
 }
 
-func (c *codec) unpackOverlap(o *raftv1.Overlap) policy.Overlap {
-	kind := convertInt[policy.OverlapKind](c, o.GetKind())
-	if kind > policy.OverlapShadowed {
+func (c *codec) unpackOverlap(o *raftv1.Overlap) record.Overlap {
+	kind := convertInt[record.OverlapKind](c, o.GetKind())
+	if kind > record.OverlapShadowed {
 		c.failUnknown("overlap", kind)
 	}
-	return policy.Overlap{
-		Kind: kind, At: c.unpackPrefix(o.GetAt()), With: policy.MitigationID(o.GetWith()), Rule: c.unpackRule(o.GetRule()), Via: c.unpackMatch(o.GetVia()), Why: o.GetWhy(),
+	return record.Overlap{
+		Kind: kind, At: c.unpackPrefix(o.GetAt()), With: record.MitigationID(o.GetWith()), Rule: c.unpackRule(o.GetRule()), Via: c.unpackMatch(o.GetVia()), Why: o.GetWhy(),
 	}
 }
 
-func (c *codec) packKeptStep(k policy.KeptStep) *raftv1.KeptStep {
+func (c *codec) packKeptStep(k record.KeptStep) *raftv1.KeptStep {
 	return &raftv1.KeptStep{
 		Action: c.packAction(k.Action), Pieces: mapSlice(k.Pieces, packPrefix), Rules: mapSlice(k.Rules, c.packRule), Services: mapSlice(k.Services, c.packService),
 	}
 }
 
-func (c *codec) unpackKeptStep(k *raftv1.KeptStep) policy.KeptStep {
-	return policy.KeptStep{
+func (c *codec) unpackKeptStep(k *raftv1.KeptStep) record.KeptStep {
+	return record.KeptStep{
 		Action: c.unpackAction(k.GetAction()), Pieces: c.unpackPrefixes(k.GetPieces()), Rules: mapSlice(k.GetRules(), c.unpackRule), Services: mapSlice(k.GetServices(), c.unpackService),
 	}
 }
 
-func (c *codec) packCut(v policy.Cut) *raftv1.Cut {
+func (c *codec) packCut(v record.Cut) *raftv1.Cut {
 	return &raftv1.Cut{
 		Pieces: mapSlice(v.Pieces, packPrefix),
 		Exempt: mapSlice(v.Exempt, func(e space.Exemption) *raftv1.Exemption {
@@ -224,8 +225,8 @@ func (c *codec) packCut(v policy.Cut) *raftv1.Cut {
 	}
 }
 
-func (c *codec) unpackCut(v *raftv1.Cut) policy.Cut {
-	return policy.Cut{
+func (c *codec) unpackCut(v *raftv1.Cut) record.Cut {
+	return record.Cut{
 		Pieces: c.unpackPrefixes(v.GetPieces()),
 		Exempt: mapSlice(v.GetExempt(), func(e *raftv1.Exemption) space.Exemption {
 			return space.Exemption{
@@ -279,7 +280,7 @@ func unpackReason(r *raftv1.Reason) reason.Reason {
 	return reason.Reason{Code: reason.Code(r.GetCode()), Text: r.GetText()}
 }
 
-func (c *codec) packAttack(a policy.Attack) *raftv1.Attack {
+func (c *codec) packAttack(a record.Attack) *raftv1.Attack {
 	return &raftv1.Attack{
 		Source: a.Source, AttackId: a.AttackID, Seq: a.Seq, Digest: packDigest(a.Digest),
 		Mitigation: uint64(a.Mitigation), Ended: a.Ended, At: packTime(a.At),
@@ -288,12 +289,12 @@ func (c *codec) packAttack(a policy.Attack) *raftv1.Attack {
 	}
 }
 
-func (c *codec) unpackAttack(a *raftv1.Attack) policy.Attack {
-	return policy.Attack{
+func (c *codec) unpackAttack(a *raftv1.Attack) record.Attack {
+	return record.Attack{
 		Source: a.GetSource(), AttackID: a.GetAttackId(), Seq: a.GetSeq(), Digest: c.unpackDigest(a.GetDigest()),
-		Mitigation: policy.MitigationID(a.GetMitigation()), Ended: a.GetEnded(), At: c.unpackTime(a.GetAt()),
+		Mitigation: record.MitigationID(a.GetMitigation()), Ended: a.GetEnded(), At: c.unpackTime(a.GetAt()),
 		Targets: c.unpackPrefixes(a.GetTargets()), Vector: attack.Vector(a.GetVector()), Confidence: a.GetConfidence(), Unanswered: a.GetUnanswered(),
-		Signatures: unpackFields[policy.AttackSignatures](c, a.GetSignatures()),
+		Signatures: unpackFields[record.AttackSignatures](c, a.GetSignatures()),
 	}
 }
 
@@ -309,23 +310,23 @@ func (c *codec) packResult(r policy.Result) *raftv1.Result {
 			Approval:   uint64(r.Verdict.Approval),
 			Omitted:    r.Verdict.Omitted,
 		},
-		Mitigations: mapSlice(r.Mitigations, func(id policy.MitigationID) uint64 { return uint64(id) }),
+		Mitigations: mapSlice(r.Mitigations, func(id record.MitigationID) uint64 { return uint64(id) }),
 	}
 }
 
 func (c *codec) unpackResult(r *raftv1.Result) policy.Result {
 	v := r.GetVerdict()
 	return policy.Result{
-		RequestID: policy.RequestID(r.GetRequestId()), By: policy.Principal(r.GetBy()), Digest: c.unpackDigest(r.GetDigest()),
-		Index: policy.Index(r.GetIndex()), At: c.unpackTime(r.GetAt()),
-		Verdict: policy.Verdict{
-			Kind:       convertEnum[policy.VerdictKind](c, v.GetKind(), raftv1.VerdictKind_name, "verdict"),
+		RequestID: policy.RequestID(r.GetRequestId()), By: record.Principal(r.GetBy()), Digest: c.unpackDigest(r.GetDigest()),
+		Index: record.Index(r.GetIndex()), At: c.unpackTime(r.GetAt()),
+		Verdict: record.Verdict{
+			Kind:       convertEnum[record.VerdictKind](c, v.GetKind(), raftv1.VerdictKind_name, "verdict"),
 			Reason:     unpackReason(v.GetReason()),
-			Mitigation: policy.MitigationID(v.GetMitigation()),
+			Mitigation: record.MitigationID(v.GetMitigation()),
 			RetryAfter: c.unpackDuration(v.GetRetryAfter()),
-			Approval:   policy.ApprovalID(v.GetApproval()),
+			Approval:   record.ApprovalID(v.GetApproval()),
 			Omitted:    v.GetOmitted(),
 		},
-		Mitigations: mapSlice(r.GetMitigations(), func(id uint64) policy.MitigationID { return policy.MitigationID(id) }),
+		Mitigations: mapSlice(r.GetMitigations(), func(id uint64) record.MitigationID { return record.MitigationID(id) }),
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
@@ -84,7 +85,7 @@ func (p *PackedDocuments) packRequestDocuments(docs []inventory.Document) *Packe
 
 // leadingRequestWithDocuments returns the pending request in the first change, if that change is a
 // PutOrder whose request has documents. Otherwise it returns nil.
-func leadingRequestWithDocuments(changes []policy.Change) *policy.PendingRequest {
+func leadingRequestWithDocuments(changes []policy.Change) *record.PendingRequest {
 	if len(changes) > 0 {
 		if put, ok := changes[0].(*policy.PutOrder); ok && len(put.Order.Documents) > 0 {
 			return &put.Order
@@ -145,7 +146,7 @@ func (p *PackedDocuments) packItemWithChanges(it Item, more []policy.Change) (ra
 
 // packItemWithRequest encodes an item whose first change stores the pending request o, which holds
 // the cached documents.
-func (p *PackedDocuments) packItemWithRequest(it Item, o policy.PendingRequest) (raw []byte, read func() (Item, error), err error) {
+func (p *PackedDocuments) packItemWithRequest(it Item, o record.PendingRequest) (raw []byte, read func() (Item, error), err error) {
 	o.Documents = nil
 	it.Changes = slices.Concat([]policy.Change{&policy.PutOrder{Order: o}}, it.Changes[1:])
 	rest, err := PackItem(it)

@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestPrepackedDocumentsDecodeIdentically checks that the leader and the followers decode the same
@@ -27,7 +28,7 @@ func TestPrepackedDocumentsDecodeIdentically(t *testing.T) {
 		docs = append(docs, &inventory.Customer{ID: inventory.CustomerID(fmt.Sprint("c", i)), Official: []netip.Prefix{prefix}})
 	}
 	changes := (&decide.ApplyRequest{Documents: docs}).Changes(s)
-	order := []policy.Change{&policy.PutOrder{Order: policy.PendingRequest{ID: 7, Kind: policy.OrderApply, Documents: docs, By: operator, Note: "later", Status: policy.OrderPending}}}
+	order := []policy.Change{&policy.PutOrder{Order: record.PendingRequest{ID: 7, Kind: record.OrderApply, Documents: docs, By: operator, Note: "later", Status: record.OrderPending}}}
 	// changes are the changes of the item, packed is the advance encoding that Pack is offered, and
 	// used is whether Pack must use it.
 	for _, row := range []struct {
@@ -40,7 +41,7 @@ func TestPrepackedDocumentsDecodeIdentically(t *testing.T) {
 		{"the first changes", changes, PackDocuments(s, changes), true},
 		{"other changes", changes, PackDocuments(s, changes[1:]), false},
 		{"an order", order, PackDocuments(s, order), true},
-		{"an order with other documents", order, PackDocuments(s, []policy.Change{&policy.PutOrder{Order: policy.PendingRequest{Documents: docs[1:]}}}), false},
+		{"an order with other documents", order, PackDocuments(s, []policy.Change{&policy.PutOrder{Order: record.PendingRequest{Documents: docs[1:]}}}), false},
 		{"an order with prepacked changes", order, PackDocuments(s, changes), false},
 	} {
 		it := Item{By: operator, Reason: "test", RequestID: "r", Changes: append(slices.Clone(row.changes), &policy.PutLease{})}

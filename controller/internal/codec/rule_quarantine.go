@@ -3,6 +3,7 @@ package codec
 import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
@@ -28,7 +29,7 @@ func unpackRuleQuarantine(c *codec, ch *raftv1.Change) policy.Change {
 	case *raftv1.Change_PutUnborne:
 		u := ch.PutUnborne.GetUnborne()
 		return &policy.PutQuarantinedRule{Rule: policy.QuarantinedRule{
-			Router: u.GetRouter(), Key: flowspec.Key(u.GetKey()), Said: u.GetSaid(), By: policy.Principal(u.GetBy()), Since: c.unpackTime(u.GetSince()), Until: c.unpackTime(u.GetUntil()),
+			Router: u.GetRouter(), Key: flowspec.Key(u.GetKey()), Said: u.GetSaid(), By: record.Principal(u.GetBy()), Since: c.unpackTime(u.GetSince()), Until: c.unpackTime(u.GetUntil()),
 		}}
 	case *raftv1.Change_EndUnborne:
 		return &policy.EndQuarantinedRule{Router: ch.EndUnborne.GetRouter(), Key: flowspec.Key(ch.EndUnborne.GetKey())}

@@ -3,6 +3,7 @@ package codec
 import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
@@ -58,15 +59,15 @@ func (c *codec) unpackFreezeOrQuarantine(ch *raftv1.Change) policy.Change {
 	switch ch := ch.GetChange().(type) {
 	case *raftv1.Change_PutFreeze:
 		f := ch.PutFreeze.GetFreeze()
-		return &policy.PutFreeze{Freeze: policy.Freeze{
-			By: policy.Principal(f.GetBy()), Reason: f.GetReason(), Since: c.unpackTime(f.GetSince()), Until: c.unpackTime(f.GetUntil()),
+		return &policy.PutFreeze{Freeze: record.Freeze{
+			By: record.Principal(f.GetBy()), Reason: f.GetReason(), Since: c.unpackTime(f.GetSince()), Until: c.unpackTime(f.GetUntil()),
 		}}
 	case *raftv1.Change_EndFreeze:
 		return &policy.EndFreeze{}
 	case *raftv1.Change_PutQuarantine:
 		q := ch.PutQuarantine.GetQuarantine()
-		return &policy.PutQuarantine{Quarantine: policy.Quarantine{
-			Source: q.GetSource(), By: policy.Principal(q.GetBy()), Reason: q.GetReason(), Since: c.unpackTime(q.GetSince()), Until: c.unpackTime(q.GetUntil()),
+		return &policy.PutQuarantine{Quarantine: record.Quarantine{
+			Source: q.GetSource(), By: record.Principal(q.GetBy()), Reason: q.GetReason(), Since: c.unpackTime(q.GetSince()), Until: c.unpackTime(q.GetUntil()),
 			Automatic: q.GetAutomatic(),
 		}}
 	case *raftv1.Change_EndQuarantine:

@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/controller/internal/readahead"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
@@ -238,12 +239,12 @@ func (c *codec) unpackRecord(r *raftv1.Record) policy.Record {
 	case *raftv1.Record_Meta:
 		m := r.Meta
 		return &policy.MetaRecord{
-			Index: policy.Index(m.GetIndex()), At: c.unpackTime(m.GetAt()), LeaseAt: c.unpackTime(m.GetLeaseAt()),
-			NextID: policy.MitigationID(m.GetNextId()), Count: m.GetCount(), NextOrder: policy.ApprovalID(m.GetNextOrder()),
+			Index: record.Index(m.GetIndex()), At: c.unpackTime(m.GetAt()), LeaseAt: c.unpackTime(m.GetLeaseAt()),
+			NextID: record.MitigationID(m.GetNextId()), Count: m.GetCount(), NextOrder: record.ApprovalID(m.GetNextOrder()),
 			Level: policy.Level(m.GetLevel()),
 		}
 	case *raftv1.Record_Route:
-		return &policy.RouteRecord{Key: flowspec.Key(r.Route.GetKey()), Changed: policy.Index(r.Route.GetChanged())}
+		return &policy.RouteRecord{Key: flowspec.Key(r.Route.GetKey()), Changed: record.Index(r.Route.GetChanged())}
 	case *raftv1.Record_Audit:
 		return c.unpackAudit(r.Audit)
 	case *raftv1.Record_Change:

@@ -3,6 +3,7 @@ package codec
 import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	raftv1 "github.com/tidegate/tidegate/proto/tidegate/raft/v1"
 )
 
@@ -35,20 +36,20 @@ func (c *codec) unpackCredentialChange(ch *raftv1.Change) policy.Change {
 	switch ch := ch.GetChange().(type) {
 	case *raftv1.Change_PutToken:
 		t := ch.PutToken.GetToken()
-		return &policy.PutToken{Token: policy.Token{
+		return &policy.PutToken{Token: record.Token{
 			Name: t.GetName(), Role: t.GetRole(), Customer: inventory.CustomerID(t.GetCustomer()), Source: t.GetSource(),
-			PerSecond: convertInt[int](c, t.GetPerSecond()), Hash: c.unpackDigest(t.GetHash()), By: policy.Principal(t.GetBy()), Reason: t.GetReason(),
-			Created: c.unpackTime(t.GetCreated()), Expires: c.unpackTime(t.GetExpires()), Revoked: c.unpackTime(t.GetRevoked()), RevokedBy: policy.Principal(t.GetRevokedBy()),
+			PerSecond: convertInt[int](c, t.GetPerSecond()), Hash: c.unpackDigest(t.GetHash()), By: record.Principal(t.GetBy()), Reason: t.GetReason(),
+			Created: c.unpackTime(t.GetCreated()), Expires: c.unpackTime(t.GetExpires()), Revoked: c.unpackTime(t.GetRevoked()), RevokedBy: record.Principal(t.GetRevokedBy()),
 			Person: t.GetPerson(),
 		}}
 	case *raftv1.Change_RevokeToken:
 		return &policy.RevokeToken{Name: ch.RevokeToken.GetName()}
 	case *raftv1.Change_RevokeCertificate:
 		r := ch.RevokeCertificate
-		return &policy.RevokeCertificate{Identity: policy.Principal(r.GetIdentity()), Serial: r.GetSerial(), By: policy.Principal(r.GetBy()), At: c.unpackTime(r.GetAt())}
+		return &policy.RevokeCertificate{Identity: record.Principal(r.GetIdentity()), Serial: r.GetSerial(), By: record.Principal(r.GetBy()), At: c.unpackTime(r.GetAt())}
 	case *raftv1.Change_RevokeSignIns:
 		r := ch.RevokeSignIns
-		return &policy.RevokeSignIns{Name: r.GetName(), Index: policy.Index(r.GetIndex()), At: c.unpackTime(r.GetAt())}
+		return &policy.RevokeSignIns{Name: r.GetName(), Index: record.Index(r.GetIndex()), At: c.unpackTime(r.GetAt())}
 	}
 	return nil
 }

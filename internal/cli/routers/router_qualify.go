@@ -23,7 +23,7 @@ import (
 	"github.com/tidegate/tidegate/internal/config/spelling"
 	"github.com/tidegate/tidegate/internal/router/qualify"
 	"github.com/tidegate/tidegate/internal/router/qualify/probe"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -161,7 +161,7 @@ func finishQualification(a *cli.App, ctx context.Context, p *output.Printer, fil
 	}
 	p.Now = a.Now()
 	err = errors.Join(err, p.QualifyReport(&report))
-	if err == nil && report.Qualification.GetState() != string(policy.Qualified) {
+	if err == nil && report.Qualification.GetState() != string(record.Qualified) {
 		return cli.MarkErrorAsPrinted(errors.New("the router is not qualified"))
 	}
 	return err

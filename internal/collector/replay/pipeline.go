@@ -25,8 +25,8 @@ import (
 	"github.com/tidegate/tidegate/internal/line/ports"
 	"github.com/tidegate/tidegate/internal/notify"
 	"github.com/tidegate/tidegate/internal/traffic/impact"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -123,7 +123,7 @@ func (p *Pipeline) watchIncidents(cfg Config, log *slog.Logger) {
 		return load
 	}
 	analyzer.Watch(analyzer.Config{}, analyzer.Deps{Cluster: leader, Scheduler: p.scheduler, Incidents: p.Incidents, Port: port, Probes: p.probes, Logger: log})
-	p.Cluster.Judged = func(sent *pb.Signal, signal *attack.Signal, verdict policy.Verdict) {
+	p.Cluster.Judged = func(sent *pb.Signal, signal *attack.Signal, verdict record.Verdict) {
 		p.Incidents.Add(p.Cluster.State(), signal, verdict, p.Cluster.Now(), incident.FactsOf(sent))
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -124,7 +125,7 @@ func (f Facts) setupAdvice() (out []*pb.Advice) {
 	}
 	var unqualified []string
 	for _, r := range f.Routers {
-		if r.GetState() != string(policy.Qualified) {
+		if r.GetState() != string(record.Qualified) {
 			unqualified = append(unqualified, r.GetRouter())
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/internal/traffic/impact"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -29,7 +30,7 @@ func sumRouterCounts(r *impact.ActiveRules, store *incident.Store) (sum incident
 			continue
 		}
 		seen[rule.Owner] = true
-		c := store.RouterCounts(policy.MitigationID(rule.Owner))
+		c := store.RouterCounts(record.MitigationID(rule.Owner))
 		if c.Routers < max(rule.Routers, 1) || c.Passed < 0 {
 			return sum, false
 		}
@@ -79,7 +80,7 @@ func (v *victim) correctEstimateFromRouters(out *incident.Effect, m *impact.Meas
 // sufficient, because other routers can only add to them.
 func (v *victim) checkOverblocking(s *policy.State, m *impact.Measurement, r *impact.ActiveRules, store *incident.Store, now time.Time) {
 	var dropped, most float64
-	var by policy.MitigationID
+	var by record.MitigationID
 	for _, id := range slices.Sorted(maps.Keys(r.Deliberate)) {
 		mitigation, ok := s.Mitigation(id)
 		count := store.RouterCounts(id)

@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestDiversionIsNotDescribedAsDiscard checks the reason why the effect of a diversion is unknown,
@@ -23,12 +24,12 @@ func TestDiversionIsNotDescribedAsDiscard(t *testing.T) {
 	}
 	targets := []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}
 	for diverts, want := range map[bool]string{true: "the scrubbing centre removes", false: "a provider discards"} {
-		m := &policy.Mitigation{
-			ID: 1, Phase: policy.Active, Targets: targets, Cut: policy.Cut{Pieces: targets}, Edges: []string{edge.Group},
+		m := &record.Mitigation{
+			ID: 1, Phase: record.Active, Targets: targets, Cut: record.Cut{Pieces: targets}, Edges: []string{edge.Group},
 			Action: attack.Action{Kind: attack.RTBH, Upstreams: "outside", Divert: diverts},
 			Rules:  []flowspec.Rule{{Match: flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Destination(targets[0])}}}},
 		}
-		rules := impact.ActiveRulesFor(s, []*policy.Mitigation{m}, targets)
+		rules := impact.ActiveRulesFor(s, []*record.Mitigation{m}, targets)
 		if got := new(victim).unknownEffectReason(&measurement{rules: rules}); !strings.Contains(got, want) {
 			t.Errorf("unknownEffectReason() for the action %q = %q, want it to contain %q", m.Action, got, want)
 		}

@@ -28,10 +28,10 @@ import (
 	"github.com/tidegate/tidegate/internal/testing/faketime"
 	"github.com/tidegate/tidegate/internal/traffic/impact"
 	"github.com/tidegate/tidegate/internal/traffic/signature"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -171,7 +171,7 @@ func (w *testLeader) cluster() analyzer.Cluster {
 func (w *testLeader) write(r decide.Request) {
 	w.t.Helper()
 	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: r})
-	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
+	if err != nil || out.Decision.Verdict.Kind == record.Refused {
 		w.t.Fatalf("Write(): error %v, verdict %+v; want it accepted", err, out.Decision.Verdict)
 	}
 }
@@ -467,7 +467,7 @@ func TestRouterCountersOverrideEstimate(t *testing.T) {
 				w.startMitigation(host, chargen, discard)
 				for range 4 {
 					w.wait(incident.Step)
-					w.incidents.RecordStep(w.State(), map[policy.MitigationID]incident.Count{1: row.count}, time.Now())
+					w.incidents.RecordStep(w.State(), map[record.MitigationID]incident.Count{1: row.count}, time.Now())
 				}
 				got := w.incidents.List(w.State(), "", time.Now())[0]
 				leaks := row.passed > 0
@@ -691,7 +691,7 @@ func TestOverblockingRouterIsDetectedAndPages(t *testing.T) {
 				w.startMitigation(host, chargen, discard)
 				for range 4 {
 					w.wait(incident.Step)
-					w.incidents.RecordStep(w.State(), map[policy.MitigationID]incident.Count{1: {Met: row.dropped, Routers: 1}}, time.Now())
+					w.incidents.RecordStep(w.State(), map[record.MitigationID]incident.Count{1: {Met: row.dropped, Routers: 1}}, time.Now())
 				}
 				e := w.incidents.Effects().OfMitigation(1)
 				paged := w.incident().GetNeed() == pb.IncidentNeed_INCIDENT_NEED_RULE_HARMS

@@ -8,7 +8,7 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/traffic/impact"
 	"github.com/tidegate/tidegate/internal/traffic/signature"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // latchDelay is how long a condition, such as a leak or harm, must be present before it counts, and
@@ -114,7 +114,7 @@ func (v *victim) estimateAttackTraffic(out *incident.Effect, cfg Config, m *impa
 	v.peak = maxRate(v.peak, m.Attack)
 	out.PassedBits = m.Passed.Bits
 	out.PassedVector = m.PassedVector
-	out.StoppedBy = policy.MitigationID(m.StoppedBy)
+	out.StoppedBy = record.MitigationID(m.StoppedBy)
 	// The remainder of a faded attack, or a small rise in legitimate traffic, is not a leak.
 	matters := m.Passed.Reaches(v.peak.Times(cfg.MaxThrough)) || m.Passed.Bits >= v.largeThreshold/5
 	overloads := v.line.Utilization(m.Passed, m.Kept) > busyLoad && m.PassedShare > cfg.MaxThrough
@@ -171,7 +171,7 @@ func (v *victim) estimateLegitimateLoss(out *incident.Effect, cfg Config, m *imp
 		out.NoLegitimate = "the flows from before the first detection may already contain the attack"
 	default:
 		out.LegitimateBits = m.Usual.Bits
-		out.HarmedBy = policy.MitigationID(m.HarmedBy)
+		out.HarmedBy = record.MitigationID(m.HarmedBy)
 		if m.Worst.Share > 0 {
 			out.Service = impact.ServiceName(m.Service)
 		}

@@ -19,6 +19,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -356,7 +357,7 @@ func (h *harmCheck) newCheckJob(s *policy.State, customer *inventory.Customer, c
 
 // keepsAllTrafficOffLine reports whether m makes our routers discard or divert all traffic to its targets, so
 // that this traffic does not load the customer's line.
-func keepsAllTrafficOffLine(m *policy.Mitigation) bool {
+func keepsAllTrafficOffLine(m *record.Mitigation) bool {
 	diverts := m.Action.Kind == attack.Redirect || m.Action.Kind == attack.RedirectIP && !m.Action.Copy
 	onOurRouters := m.Action.Upstreams == "" && !m.Suspended()
 	return (m.TakesAll() || diverts) && onOurRouters
@@ -364,9 +365,9 @@ func keepsAllTrafficOffLine(m *policy.Mitigation) bool {
 
 // isAttackBeingMitigated reports whether the customer has an attack incident, and mitigations other
 // than long-running manual ones. It may modify the mitigations slice.
-func (h *harmCheck) isAttackBeingMitigated(mitigations []*policy.Mitigation, c *suspect) bool {
+func (h *harmCheck) isAttackBeingMitigated(mitigations []*record.Mitigation, c *suspect) bool {
 	// A manual rule that predates the attack may be meant to block a service.
-	standing := func(m *policy.Mitigation) bool { return m.Policy == "" && m.Created.Before(c.since) }
+	standing := func(m *record.Mitigation) bool { return m.Policy == "" && m.Created.Before(c.since) }
 	attacked := slices.ContainsFunc(h.deps.Incidents.Snapshot(), func(in *pb.Incident) bool {
 		return in.GetCustomer() == string(c.id) && in.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK
 	})

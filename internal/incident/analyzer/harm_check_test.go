@@ -15,10 +15,10 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/lab/sim"
 	"github.com/tidegate/tidegate/internal/testing/faketime"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -396,7 +396,7 @@ func TestUnverifiedTransferIsListedWithoutAPage(t *testing.T) {
 			}
 			for range 9 {
 				w.wait(10 * time.Second)
-				w.incidents.Add(w.State(), &s, policy.Verdict{Kind: policy.Observed, Reason: reason.Doubtful.Textf("no rule")}, time.Now(), incident.Facts{Doubtful: true})
+				w.incidents.Add(w.State(), &s, record.Verdict{Kind: record.Observed, Reason: reason.Doubtful.Textf("no rule")}, time.Now(), incident.Facts{Doubtful: true})
 			}
 			row := w.incidents.MergedAttacks(w.State(), "", time.Now())[0]
 			if row.Harmless != harmless || strings.Contains(row.Why.Text, "no measurement") == harmless || w.harmCause() != 0 {

@@ -10,10 +10,10 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/line/congestion"
 	"github.com/tidegate/tidegate/internal/testing/faketime"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -116,7 +116,7 @@ func TestIncidentPeriodFollowsTrafficNotReports(t *testing.T) {
 		stopped := time.Now()
 		w.wait(18 * time.Second)
 		end := attack.Signal{Source: "d", AttackID: host, Kind: attack.SignalEnd}
-		w.incidents.Add(w.State(), &end, policy.Verdict{Kind: policy.Observed}, time.Now(), incident.Facts{})
+		w.incidents.Add(w.State(), &end, record.Verdict{Kind: record.Observed}, time.Now(), incident.Facts{})
 		w.wait(5 * time.Second)
 		if rows := w.incidents.AllMergedAttacks(w.State(), "", time.Now()); len(rows) > 0 || len(w.incidents.Harms()) == 0 {
 			t.Errorf("after the end signal: findings = %v, attacks = %v; want a finding and no attack", w.incidents.Harms(), rows)
@@ -281,7 +281,7 @@ func TestOldManualRuleDoesNotMakeTransferCountAsAttack(t *testing.T) {
 		w.wait(10 * time.Minute)
 		w.setFlood(bulkTransfer(6, 0.9))
 		surge := attack.Signal{Source: "d", AttackID: host, Kind: attack.SignalStart, Targets: incident.ParsePrefixes([]string{host}), BitsPerSecond: 9e8}
-		w.incidents.Add(w.State(), &surge, policy.Verdict{Kind: policy.Observed}, time.Now(), incident.Facts{Doubtful: true})
+		w.incidents.Add(w.State(), &surge, record.Verdict{Kind: record.Observed}, time.Now(), incident.Facts{Doubtful: true})
 		w.wait(20 * time.Second)
 		w.withLock(func() { w.storeHangs = true })
 		w.setProbeResults(congestion.Echo{Lost: true}, congestion.Echo{Late: true})

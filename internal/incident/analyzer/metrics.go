@@ -8,8 +8,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tidegate/tidegate/internal/incident"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // Collector exports Prometheus metrics about attacks, harm and the effect of mitigations. It
@@ -78,7 +78,7 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 		return
 	}
 	done := map[[3]string]bool{}
-	collect := func(customer inventory.CustomerID, targets []netip.Prefix, id policy.MitigationID, e *incident.Effect) {
+	collect := func(customer inventory.CustomerID, targets []netip.Prefix, id record.MitigationID, e *incident.Effect) {
 		if len(targets) == 0 || e.At.IsZero() {
 			return
 		}
@@ -101,8 +101,8 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	}
 	s := c.cluster.State()
 	hit := map[inventory.CustomerID]bool{}
-	leaking := map[policy.MitigationID]bool{}
-	harming := map[policy.MitigationID]bool{}
+	leaking := map[record.MitigationID]bool{}
+	harming := map[record.MitigationID]bool{}
 	attacks := c.store.List(s, "", time.Now())
 	for _, a := range attacks {
 		collect(a.Customer, a.Targets, a.Mitigation, a.Effect)

@@ -9,10 +9,10 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/traffic/impact"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 const (
@@ -25,7 +25,7 @@ const (
 )
 
 // Decider evaluates signals on behalf of a principal, and returns one verdict for each.
-type Decider func(context.Context, policy.Principal, []attack.Signal) ([]policy.Verdict, error)
+type Decider func(context.Context, record.Principal, []attack.Signal) ([]record.Verdict, error)
 
 // Refiner derives signatures from the flow store for the signals of detectors that send none, and
 // keeps them current while the attack lasts. It sits between the API and the Decider, which never
@@ -78,7 +78,7 @@ type victimAnalysis struct {
 // changes.
 type trackedAttack struct {
 	victim    *victimAnalysis // nil if the attack is not refined
-	principal policy.Principal
+	principal record.Principal
 	signal    attack.Signal // latest signal from the detector
 	// adopted is true if the field signal was reconstructed after a leader change, and therefore
 	// lacks the detector's hints.
@@ -134,7 +134,7 @@ type pendingSignal struct {
 // Report submits a detector's signals to the Decider, and returns the verdicts. It first refines
 // the signals in place, and sets the field Refined in the corresponding facts. It waits up to
 // firstAnalysisWait for the first analysis of a new victim.
-func (r *Refiner) Report(ctx context.Context, by policy.Principal, signals []attack.Signal, facts []incident.Facts) ([]policy.Verdict, error) {
+func (r *Refiner) Report(ctx context.Context, by record.Principal, signals []attack.Signal, facts []incident.Facts) ([]record.Verdict, error) {
 	if !r.isEnabled() {
 		return r.decide(ctx, by, signals)
 	}
@@ -190,7 +190,7 @@ func (r *Refiner) Report(ctx context.Context, by policy.Principal, signals []att
 
 // wasSignalIgnored reports whether the Decider did not accept a signal as the latest one of its
 // attack.
-func wasSignalIgnored(v policy.Verdict) bool {
+func wasSignalIgnored(v record.Verdict) bool {
 	return v.Reason.Code == reason.Stale || v.Reason.Code == reason.SeqConflict || v.Reason.Code == reason.Malformed
 }
 

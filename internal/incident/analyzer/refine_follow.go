@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // maxAnalyses limits the number of concurrent analyses. All slots but one are reserved for new
@@ -75,13 +76,13 @@ func (r *Refiner) newResubmitJob(a *trackedAttack) *job {
 	facts := a.facts
 	facts.Refined = a.victim.finding.appliesTo(&a.signal)
 	a.repeating = make(chan struct{})
-	var verdicts []policy.Verdict
+	var verdicts []record.Verdict
 	query := func(ctx context.Context) (err error) {
 		verdicts, err = r.decide(ctx, by, signals)
 		return err
 	}
 	return &job{query, func(err error, now time.Time) {
-		decided := err == nil && verdicts[0].Kind != policy.Retry
+		decided := err == nil && verdicts[0].Kind != record.Retry
 		if s := &signals[0]; decided {
 			r.deps.Incidents.Add(r.deps.State(), s, verdicts[0], now, facts)
 			r.deps.Logger.Info("refined a signal", "detector", s.Source, "attack", s.AttackID, "explanation", s.Explanation, "verdict", verdicts[0].Reason.Text)
@@ -98,7 +99,7 @@ func (r *Refiner) newResubmitJob(a *trackedAttack) *job {
 }
 
 // mitigationOf returns the mitigation that was started for an attack, or nil.
-func mitigationOf(s *policy.State, key incident.Key) *policy.Mitigation {
+func mitigationOf(s *policy.State, key incident.Key) *record.Mitigation {
 	a, _ := s.Attack(key.Source, key.ID)
 	m, _ := s.Mitigation(a.Mitigation)
 	return m
@@ -123,7 +124,7 @@ func (r *Refiner) adoptRefinedAttacks() {
 		if v == nil {
 			continue
 		}
-		r.attacks[a.Key] = &trackedAttack{victim: v, principal: policy.Principal("detector/" + a.Source), adopted: true, facts: a.Facts, lastReported: a.Last, signal: attack.Signal{
+		r.attacks[a.Key] = &trackedAttack{victim: v, principal: record.Principal("detector/" + a.Source), adopted: true, facts: a.Facts, lastReported: a.Last, signal: attack.Signal{
 			Source: a.Source, AttackID: a.ID, Seq: stored.Seq, Kind: attack.SignalUpdate, Targets: stored.Targets,
 			Vector: stored.Vector, Confidence: stored.Confidence, BitsPerSecond: a.Bits, PacketsPerSecond: a.Packets,
 		}}
@@ -136,8 +137,8 @@ func (r *Refiner) adoptRefinedAttacks() {
 // signaturesFromMitigation reconstructs signatures from the matches of an active mitigation, if its
 // policy requires clean signatures (ones that spare the legitimate traffic). Otherwise it returns
 // nil.
-func signaturesFromMitigation(s *policy.State, m *policy.Mitigation) (out []attack.Signature) {
-	if m == nil || m.Phase != policy.Active || len(m.Variants) > attack.MaxSignatures {
+func signaturesFromMitigation(s *policy.State, m *record.Mitigation) (out []attack.Signature) {
+	if m == nil || m.Phase != record.Active || len(m.Variants) > attack.MaxSignatures {
 		return nil
 	}
 	for p := range s.Policies() {
@@ -161,7 +162,7 @@ func (r *Refiner) expireAttacksAndVictims() {
 	for key, a := range r.attacks {
 		over := now.Sub(a.lastReported) > s.Safeguards().DefaultLifetime
 		if m := mitigationOf(s, key); m != nil {
-			over = m.Phase == policy.Over && (over || m.EndedAt.After(a.lastReported))
+			over = m.Phase == record.Over && (over || m.EndedAt.After(a.lastReported))
 		}
 		idle := a.deciding == 0 && a.repeating == nil
 		if idle && (a.victim == nil || over) {

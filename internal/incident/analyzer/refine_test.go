@@ -24,6 +24,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // refinerFixture is a Refiner in front of the real policy engine, in fake time. The policy
@@ -70,7 +71,7 @@ func runRefinerTest(t *testing.T, first, then []sim.Stream, test func(*refinerFi
 			Cluster:   analyzer.Cluster{State: w.State, Leads: func() bool { return !w.isFollower.Load() }},
 			Scheduler: analyzer.NewScheduler(store, time.Now), Incidents: w.incidents, Logger: slog.New(slog.DiscardHandler),
 		}
-		w.refiner = analyzer.NewRefiner(deps, func(ctx context.Context, by policy.Principal, s []attack.Signal) ([]policy.Verdict, error) {
+		w.refiner = analyzer.NewRefiner(deps, func(ctx context.Context, by record.Principal, s []attack.Signal) ([]record.Verdict, error) {
 			w.decisions.Add(1)
 			w.latest.Store(&s[0])
 			return w.Node("n1").Report(ctx, by, s)
@@ -93,12 +94,12 @@ func (w *refinerFixture) fault(ctx context.Context) error {
 func (w *refinerFixture) write(r decide.Request) {
 	w.t.Helper()
 	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: r})
-	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
+	if err != nil || out.Decision.Verdict.Kind == record.Refused {
 		w.t.Fatalf("Write() = %+v, %v; want it accepted", out.Decision, err)
 	}
 }
 
-func (w *refinerFixture) report() policy.Verdict {
+func (w *refinerFixture) report() record.Verdict {
 	w.t.Helper()
 	signals := []attack.Signal{w.signal}
 	facts := make([]incident.Facts, 1)
@@ -126,7 +127,7 @@ func (w *refinerFixture) checkActivePolicy(name string, stopped ...sim.Stream) {
 	var got string
 	var matches []flowspec.Match
 	for m := range w.State().ActiveOf("uni-a") {
-		if m.Phase == policy.Active {
+		if m.Phase == record.Active {
 			got, matches = got+m.Policy, append(matches, m.Variants...)
 		}
 	}
@@ -170,7 +171,7 @@ func TestRefinerFollowsVectorShift(t *testing.T) {
 				w.advance(15)
 				w.checkActivePolicy("signature", resets()...)
 				w.signal.Kind, w.signal.Seq = attack.SignalEnd, 2
-				if v := w.report(); v.Kind != policy.Ended {
+				if v := w.report(); v.Kind != record.Ended {
 					w.t.Errorf("verdict on the detector's end signal = %+v, want Ended", v)
 				}
 			})

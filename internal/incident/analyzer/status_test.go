@@ -16,10 +16,10 @@ import (
 	"github.com/tidegate/tidegate/internal/lab/sim"
 	"github.com/tidegate/tidegate/internal/line/congestion"
 	"github.com/tidegate/tidegate/internal/testing/faketime"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // dataFailures returns the ways in which flow samples can be missing, by name.
@@ -46,7 +46,7 @@ func (w *testLeader) startForReportedAttack(match string, a attack.Action, group
 	}
 	w.write(&decide.StartRequest{Targets: incident.ParsePrefixes([]string{host}), Match: m, Action: a, Groups: groups, AtOnce: "test"})
 	signal := attack.Signal{Source: "d", AttackID: host, Kind: attack.SignalUpdate, Targets: incident.ParsePrefixes([]string{host}), BitsPerSecond: 3e9}
-	w.incidents.Add(w.State(), &signal, policy.Verdict{Kind: policy.Merged, Mitigation: 1}, time.Now(), incident.Facts{})
+	w.incidents.Add(w.State(), &signal, record.Verdict{Kind: record.Merged, Mitigation: 1}, time.Now(), incident.Facts{})
 }
 
 // TestLimitThatBreaksMainServicePages checks a flood that imitates the office's downloads, under a
@@ -284,7 +284,7 @@ func TestEndedAttackStaysEndedWithoutSamples(t *testing.T) {
 					Source: "d", AttackID: host, Kind: attack.SignalUpdate, Vector: attack.VectorUDPFlood, Targets: incident.ParsePrefixes([]string{host}),
 					BitsPerSecond: 5e8, RenewOnly: true,
 				}
-				w.incidents.Add(w.State(), &renewal, policy.Verdict{Kind: policy.Merged, Mitigation: 1}, time.Now(), incident.Facts{})
+				w.incidents.Add(w.State(), &renewal, record.Verdict{Kind: record.Merged, Mitigation: 1}, time.Now(), incident.Facts{})
 				in := w.waitAndCheckStatus(90*time.Second, incident.Over)
 				if got := in.GetEnded().AsTime(); !got.Equal(end) || in.GetAttacks()[0].GetAttack().GetInboundBitsPerSecond() > 0 {
 					t.Errorf("%s, restart %t: end = %s, attacks = %v; want the end %s and no current rate", name, restarts, got, in.GetAttacks(), end)

@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/internal/traffic/signature"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -207,7 +208,7 @@ func (v *victim) inheritEffect(store *incident.Store, now time.Time) {
 // for measurement immediately.
 func (w *watcher) syncRules(s *policy.State, now time.Time) {
 	changed := weak.Make(s) != w.lastState
-	reached := map[inventory.CustomerID][]*policy.Mitigation{}
+	reached := map[inventory.CustomerID][]*record.Mitigation{}
 	for _, v := range w.victims {
 		if !changed && v.rules != nil && v.due.After(now) {
 			continue

@@ -17,6 +17,7 @@ import (
 	"github.com/tidegate/tidegate/internal/traffic/signature"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -63,15 +64,15 @@ type Deps struct {
 }
 
 // deliveredMitigations returns the customer's announced mitigations that routers receive.
-func (d *Deps) deliveredMitigations(s *policy.State, customer inventory.CustomerID) []*policy.Mitigation {
-	return slices.DeleteFunc(slices.Collect(s.ActiveOf(customer)), func(m *policy.Mitigation) bool {
+func (d *Deps) deliveredMitigations(s *policy.State, customer inventory.CustomerID) []*record.Mitigation {
+	return slices.DeleteFunc(slices.Collect(s.ActiveOf(customer)), func(m *record.Mitigation) bool {
 		return !m.Announced() || !d.Incidents.ReachesRouters(m.ID)
 	})
 }
 
 // activeRulesFor is like impact.ActiveRulesFor, but also records which routers lack the rules. Flow
 // exporters are matched to routers by address.
-func (d *Deps) activeRulesFor(s *policy.State, mitigations []*policy.Mitigation, targets []netip.Prefix) *impact.ActiveRules {
+func (d *Deps) activeRulesFor(s *policy.State, mitigations []*record.Mitigation, targets []netip.Prefix) *impact.ActiveRules {
 	out := impact.ActiveRulesFor(s, mitigations, targets)
 	out.Lacking = map[impact.RuleAt]bool{}
 	for _, m := range mitigations {
@@ -93,7 +94,7 @@ func (d *Deps) activeRulesFor(s *policy.State, mitigations []*policy.Mitigation,
 		out.Routers = map[netip.Addr]bool{}
 		for router := range s.Routers() {
 			// A session of another kind may belong to any router, so it identifies no exporter.
-			carriesRules := func(m *policy.Mitigation) bool { return m.Action.RouteKind() == router.Kind() }
+			carriesRules := func(m *record.Mitigation) bool { return m.Action.RouteKind() == router.Kind() }
 			if slices.ContainsFunc(mitigations, carriesRules) {
 				out.Routers[router.Address] = true
 			}
@@ -153,7 +154,7 @@ func (w *watcher) tick(now time.Time) {
 // publishEffects writes the victims' estimates to the incident store if they have changed. It first
 // replaces stale estimates with unknown ones.
 func (w *watcher) publishEffects(now time.Time) {
-	next := incident.Effects{Attacks: map[incident.Key]*incident.Effect{}, Mitigations: map[policy.MitigationID]*incident.Effect{}}
+	next := incident.Effects{Attacks: map[incident.Key]*incident.Effect{}, Mitigations: map[record.MitigationID]*incident.Effect{}}
 	switch {
 	case w.deps.Scheduler.store == nil:
 		next.Others = incident.UnknownEffect("the leader has no flow store")
@@ -290,7 +291,7 @@ func (w *watcher) recordMeasurement(v *victim, m *measurement, err error, now ti
 		v.effect.Unconfirmed = w.harm.mayBeOfflineReason(v, m.Measurement)
 		v.correctEstimateFromRouters(v.effect, m.Measurement, m.rules, w.deps.Incidents, now)
 		v.checkOverblocking(s, m.Measurement, m.rules, w.deps.Incidents, now)
-		v.updateQuietSince(m, w.deps.Incidents, slices.ContainsFunc(v.Mitigations, func(id policy.MitigationID) bool {
+		v.updateQuietSince(m, w.deps.Incidents, slices.ContainsFunc(v.Mitigations, func(id record.MitigationID) bool {
 			one, ok := s.Mitigation(id)
 			return ok && len(one.OffloadedTo()) > 0
 		}))

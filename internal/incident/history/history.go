@@ -26,6 +26,7 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/lib/sleep"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -81,7 +82,7 @@ type History struct {
 	// hasRunExpire is true once Expire has deleted the expired data for the first time since the
 	// start. Only Run's goroutine uses this field and the next.
 	hasRunExpire  bool
-	reviewedIndex policy.Index // policy state index at the last review
+	reviewedIndex record.Index // policy state index at the last review
 
 	// saving is held during Save and during compaction, both of which may replace the file.
 	saving sync.Mutex

@@ -16,6 +16,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -48,7 +49,7 @@ func TestLegacyHistoryFilesAreMigratedDespiteDamagedLines(t *testing.T) {
 		}, got); diff != "" {
 			t.Errorf("attacks after %s (-want +got):\n%s", after, diff)
 		}
-		life := h.Mitigation(&policy.Mitigation{ID: 2, Created: time.Date(2026, 12, 31, 8, 5, 28, 114055746, time.UTC)})
+		life := h.Mitigation(&record.Mitigation{ID: 2, Created: time.Date(2026, 12, 31, 8, 5, 28, 114055746, time.UTC)})
 		const peak = 3044800000
 		if s := life.GetSummary(); s.GetPeakBitsPerSecond() != peak || s.GetMatchedShare() != 1 || len(life.GetPoints()) != 7 ||
 			math.Abs(life.GetPoints()[0].GetArrives()/peak-1) > 0.001 {
@@ -142,8 +143,8 @@ func TestReconcileMarksMigratedFalseAlarmAsNotAnAttack(t *testing.T) {
 func stateWithFalseAlarm(t *testing.T) *policy.State {
 	s, err := policy.NewState().Apply(policy.Entry{Index: 1, At: today}, []policy.Change{
 		&policy.PutLevel{Level: policy.LevelMax},
-		&policy.PutMitigation{Mitigation: &policy.Mitigation{
-			ID: 1, Customer: "uni-a", Created: today.Add(-day), Phase: policy.Over, FalseAlarm: true, EndedBy: "operator/ann", EndedAt: today, Changed: 1,
+		&policy.PutMitigation{Mitigation: &record.Mitigation{
+			ID: 1, Customer: "uni-a", Created: today.Add(-day), Phase: record.Over, FalseAlarm: true, EndedBy: "operator/ann", EndedAt: today, Changed: 1,
 		}},
 	})
 	must(t, err)

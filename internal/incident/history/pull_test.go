@@ -19,6 +19,7 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -128,7 +129,7 @@ func (c *cluster) reportRandomAttack(i int) string {
 		Source: "d", AttackID: target.String(), Kind: attack.SignalUpdate, Vector: attack.VectorUDPFlood,
 		Targets: []netip.Prefix{target}, BitsPerSecond: 1e9 * (1 + c.Float64()),
 	}
-	h.deps.Incidents.Add(state, &signal, policy.Verdict{Kind: policy.Observed}, c.now, incident.Facts{})
+	h.deps.Incidents.Add(state, &signal, record.Verdict{Kind: record.Observed}, c.now, incident.Facts{})
 	h.deps.Incidents.Tick(state, true, c.now)
 	h.Save(c.IntN(2) == 0) // Without a checkpoint, a kill loses the latest ticks.
 	h.reconcileIncidents(state)

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/internal/incident"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -172,7 +172,7 @@ func (h *History) RemoveLegitimateSources(in *pb.Incident) {
 
 // Mitigation returns the chart and the traffic summary for the whole lifetime of a mitigation, or
 // nil if none is recorded.
-func (h *History) Mitigation(m *policy.Mitigation) *pb.GetTrafficResponse {
+func (h *History) Mitigation(m *record.Mitigation) *pb.GetTrafficResponse {
 	if traffic := h.deps.Incidents.History(m); traffic != nil {
 		return traffic
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/tidegate/tidegate/internal/config/spelling"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/lib/sleep"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -137,19 +137,19 @@ func Decode(u *incident.Update, r *pb.ShareTrafficRequest) error {
 	}
 	for _, in := range r.GetUnreached() {
 		if u.Unreached == nil {
-			u.Unreached = map[policy.MitigationID]incident.Unreached{}
+			u.Unreached = map[record.MitigationID]incident.Unreached{}
 		}
-		u.Unreached[policy.MitigationID(in.GetMitigation())] = incident.Unreached{Since: incident.TimeFrom(in.GetSince()), Why: in.GetWhy()}
+		u.Unreached[record.MitigationID(in.GetMitigation())] = incident.Unreached{Since: incident.TimeFrom(in.GetSince()), Why: in.GetWhy()}
 	}
 	for _, in := range r.GetLacking() {
 		if u.MissingRules == nil {
 			u.MissingRules = incident.Lacking{}
 		}
-		u.MissingRules.Add(policy.MitigationID(in.GetMitigation()), in.GetRouter(), incident.TimeFrom(in.GetSince()))
+		u.MissingRules.Add(record.MitigationID(in.GetMitigation()), in.GetRouter(), incident.TimeFrom(in.GetSince()))
 	}
 	for _, sum := range r.GetSums() {
 		u.Sums = append(u.Sums, incident.Sum{
-			Mitigation: policy.MitigationID(sum.GetMitigation()), Customer: inventory.CustomerID(sum.GetCustomer()),
+			Mitigation: record.MitigationID(sum.GetMitigation()), Customer: inventory.CustomerID(sum.GetCustomer()),
 			Point: incident.PointFrom(sum.GetPoint()), Estimated: sum.GetEstimated(),
 		})
 	}
@@ -159,7 +159,7 @@ func Decode(u *incident.Update, r *pb.ShareTrafficRequest) error {
 func decodeEffects(to *incident.Effects, r *pb.ShareTrafficRequest) error {
 	if r.GetEffectUnknown() != "" {
 		*to = incident.Effects{
-			Attacks: map[incident.Key]*incident.Effect{}, Mitigations: map[policy.MitigationID]*incident.Effect{},
+			Attacks: map[incident.Key]*incident.Effect{}, Mitigations: map[record.MitigationID]*incident.Effect{},
 			Others: incident.DefaultEffect(r.GetEffectUnknown()),
 		}
 	}
@@ -177,7 +177,7 @@ func decodeEffects(to *incident.Effects, r *pb.ShareTrafficRequest) error {
 			return fmt.Errorf("cannot read an estimate: %w", err)
 		}
 		if in.GetEffect() != nil {
-			to.Mitigations[policy.MitigationID(id)] = incident.EffectFrom(in.GetEffect())
+			to.Mitigations[record.MitigationID(id)] = incident.EffectFrom(in.GetEffect())
 		}
 	}
 	return nil

@@ -10,8 +10,8 @@ import (
 
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/testing/faketime"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -29,7 +29,7 @@ func TestUpdateSurvivesEncodingAndDecoding(t *testing.T) {
 			Contradiction: "capacity_too_low", MeasuredCapacity: 2e9,
 		},
 		Measured: now, Customer: "uni-a", Link: netip.MustParsePrefix("100.64.0.0/30"),
-		Verdict: policy.Verdict{Kind: policy.Refused, Reason: reason.Reason{Code: reason.TargetProtected, Text: "it is a link"}, Mitigation: 7, Omitted: "one"},
+		Verdict: record.Verdict{Kind: record.Refused, Reason: reason.Reason{Code: reason.TargetProtected, Text: "it is a link"}, Mitigation: 7, Omitted: "one"},
 	}
 	whole := incident.Update{At: now, Incidents: map[string]incident.Identity{"1 uni-a ": {ID: "I2", Group: "I1", PagedFor: 2}}, Full: true, Sums: []incident.Sum{
 		{Mitigation: 7, Customer: "uni-a", Point: incident.Point{Arrives: 42e9, Through: 0}, Estimated: true}, {Customer: "uni-b", Point: incident.Point{Arrives: incident.Unknown, Through: incident.Unknown}},
@@ -40,7 +40,7 @@ func TestUpdateSurvivesEncodingAndDecoding(t *testing.T) {
 		Lost: incident.Unknown, Service: "esp", ServiceLost: 0.9, ForwardingStatus: true, Stopped: true, Leaks: true, Harms: true, StoppedBy: 7, HarmedBy: 8,
 	}
 	whole.Effects = incident.Effects{
-		Attacks: map[incident.Key]*incident.Effect{full.Key: effect}, Mitigations: map[policy.MitigationID]*incident.Effect{7: effect}, Others: incident.UnknownEffect("none"),
+		Attacks: map[incident.Key]*incident.Effect{full.Key: effect}, Mitigations: map[record.MitigationID]*incident.Effect{7: effect}, Others: incident.UnknownEffect("none"),
 	}
 	for range maxItemsPerMessage + 1 {
 		whole.Attacks = append(whole.Attacks, full)

@@ -9,8 +9,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/config/acl"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/traffic/signature"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -71,7 +71,7 @@ func (h *History) Analyze(in *Input) *Analysis {
 	received := totalRate(a.current).WireBits()
 	a.capacity = cmp.Or(8*float64(in.Upstream.Capacity), received)
 	// The samples show a full circuit sooner than polled counters do.
-	a.full = in.Full || (in.Upstream.Capacity > 0 && received >= policy.FullShare*a.capacity)
+	a.full = in.Full || (in.Upstream.Capacity > 0 && received >= record.FullShare*a.capacity)
 	if a.full {
 		a.delivered = deliveredShare(a.current, a.baseline)
 	}
@@ -181,7 +181,7 @@ func (a *analyzer) findFloodsByOwner(family flowspec.Family) {
 // condition.
 func (a *analyzer) findInseparableFloods(family flowspec.Family) {
 	remaining := totalRate(selectSamples(a.current, func(s *sample) bool { return !s.filtered }))
-	if !a.full || remaining.WireBits()/a.delivered < policy.FullShare*a.capacity {
+	if !a.full || remaining.WireBits()/a.delivered < record.FullShare*a.capacity {
 		return
 	}
 	current := a.unfilteredSamples(family)
@@ -319,5 +319,5 @@ func (a *Analysis) IsOverloaded(w signature.Window, capacity float64) bool {
 			usual += bits
 		}
 	}
-	return len(a.Floods) > 0 && capacity > 0 && total >= policy.FullShare*capacity && usual < impairedShare*a.Usual
+	return len(a.Floods) > 0 && capacity > 0 && total >= record.FullShare*capacity && usual < impairedShare*a.Usual
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/internal/traffic/signature"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 const (
@@ -340,7 +341,7 @@ func (w *network) checkSpared() {
 func (w *network) checkFreed(a *transit.Analysis, maxFilters int, floods ...stream) {
 	w.t.Helper()
 	w.apply(a)
-	if offered := w.offered(floods); offered >= policy.FullShare*capacity || len(w.applied) > maxFilters {
+	if offered := w.offered(floods); offered >= record.FullShare*capacity || len(w.applied) > maxFilters {
 		w.t.Errorf("%d filters leave %.1f Gbit/s, want at most %d filters and less than 9 Gbit/s:\n%s", len(w.applied), offered/1e9, maxFilters, a.RequestText())
 	}
 	w.t.Log(a.RequestText())

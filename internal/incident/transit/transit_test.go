@@ -15,6 +15,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -193,8 +194,8 @@ func TestFiltersSpareDeclaredServices(t *testing.T) {
 func TestCoveringFilterSparesAnException(t *testing.T) {
 	w := new(network).start(t)
 	udp := flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Proto(17)}}
-	planned := &policy.PutException{Exception: policy.Exception{
-		Withdrawal: policy.Withdrawal{Targets: []netip.Prefix{w.server(100)}, Matches: []flowspec.Match{udp}},
+	planned := &policy.PutException{Exception: record.Exception{
+		Withdrawal: record.Withdrawal{Targets: []netip.Prefix{w.server(100)}, Matches: []flowspec.Match{udp}},
 		Customer:   "school-100", Number: 1, Until: w.now.Add(time.Hour),
 	}}
 	var err error

@@ -18,6 +18,7 @@ import (
 	"github.com/tidegate/tidegate/internal/line/congestion"
 	"github.com/tidegate/tidegate/internal/testing/faketime"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -182,8 +183,8 @@ func TestRuleMatchingICMPPausesProbing(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.apply(&policy.PutMitigation{Mitigation: &policy.Mitigation{
-			ID: 1, Phase: policy.Active, Customer: c.ID, Targets: c.Official, Rules: []flowspec.Rule{rule}, Expires: w.now.Add(time.Hour),
+		w.apply(&policy.PutMitigation{Mitigation: &record.Mitigation{
+			ID: 1, Phase: record.Active, Customer: c.ID, Targets: c.Official, Rules: []flowspec.Rule{rule}, Expires: w.now.Add(time.Hour),
 		}})
 		w.run(15 * time.Second)
 		if got := w.reason(); got != want {

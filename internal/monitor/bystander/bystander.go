@@ -29,6 +29,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -63,7 +64,7 @@ const (
 type Cluster interface {
 	State() *policy.State
 	Leader() (m controller.Member, self, known bool)
-	ReportBaselines([]policy.BaselineCheck)
+	ReportBaselines([]record.BaselineCheck)
 }
 
 // Deps holds the dependencies of a Checker.
@@ -93,7 +94,7 @@ type resultKey struct {
 }
 
 type result struct {
-	coverage policy.Coverage
+	coverage record.Coverage
 	expires  time.Time
 }
 
@@ -123,7 +124,7 @@ func (c *Checker) Run(ctx context.Context) error {
 }
 
 // check returns the results of the checks that the state s calls for.
-func (c *Checker) check(ctx context.Context, s *policy.State, now time.Time) []policy.BaselineCheck {
+func (c *Checker) check(ctx context.Context, s *policy.State, now time.Time) []record.BaselineCheck {
 	documentsChanged := c.documents != s.DocumentsVersion()
 	c.documents = s.DocumentsVersion()
 	maps.DeleteFunc(c.results, func(_ resultKey, r result) bool { return documentsChanged || now.After(r.expires) })
@@ -154,13 +155,13 @@ func (c *Checker) check(ctx context.Context, s *policy.State, now time.Time) []p
 
 // locateFlood records in the check which circuits carry a flood of its match toward its customers,
 // and which do not. A network with one circuit needs no such evidence.
-func (c *Checker) locateFlood(s *policy.State, check *policy.BaselineCheck) {
+func (c *Checker) locateFlood(s *policy.State, check *record.BaselineCheck) {
 	upstreams := slices.Collect(s.Upstreams())
 	if c.deps.Analysis == nil || len(upstreams) < 2 {
 		return
 	}
 	isSameFlood := func(f transit.Flood) bool {
-		isTarget := func(one policy.Coverage) bool { return slices.Contains(f.Customers, one.Customer) }
+		isTarget := func(one record.Coverage) bool { return slices.Contains(f.Customers, one.Customer) }
 		return !f.Match.Disjoint(check.Match) && slices.ContainsFunc(check.Customers, isTarget)
 	}
 	for _, u := range upstreams {
@@ -194,10 +195,10 @@ func (c *Checker) computeResults(ctx context.Context, s *policy.State, missing m
 				baselines = c.baselinesOf(ctx, s, who.customer, prefixes, failed)
 			}
 			for _, match := range matches {
-				r := result{policy.Coverage{Customer: who.customer, Prefixes: prefixes, Baseline: effectOn(baselines, match)}, now.Add(resultLifetime)}
+				r := result{record.Coverage{Customer: who.customer, Prefixes: prefixes, Baseline: effectOn(baselines, match)}, now.Add(resultLifetime)}
 				if !live[who.customer] {
 					r.expires = now // Checking this again takes no query.
-				} else if r.coverage.Baseline == policy.BaselineUnknown {
+				} else if r.coverage.Baseline == record.BaselineUnknown {
 					r.expires = now.Add(retryAfter)
 				}
 				c.mu.Lock()
@@ -246,7 +247,7 @@ func (c *Checker) baselinesOf(ctx context.Context, s *policy.State, customer inv
 
 // effectOn returns the effect of discarding the match on a customer with the given baselines. It
 // applies the test that the detector applies to a victim's own rules.
-func effectOn(baselines []signature.Window, match flowspec.Match) policy.BaselineEffect {
+func effectOn(baselines []signature.Window, match flowspec.Match) record.BaselineEffect {
 	matches := []flowspec.Match{match}
 	harms := func(w signature.Window) bool {
 		// Spares ignores traffic from the ports of amplifiers unless it is declared or lasts for a
@@ -260,11 +261,11 @@ func effectOn(baselines []signature.Window, match flowspec.Match) policy.Baselin
 	}
 	switch {
 	case slices.ContainsFunc(baselines, harms):
-		return policy.BaselineHarmed
+		return record.BaselineHarmed
 	case slices.ContainsFunc(baselines, func(w signature.Window) bool { return len(w.Samples) >= minSamples }):
-		return policy.BaselineSpared
+		return record.BaselineSpared
 	}
-	return policy.BaselineUnknown
+	return record.BaselineUnknown
 }
 
 // hasRecurringSender reports whether one source has sent several sampled packets of the match.

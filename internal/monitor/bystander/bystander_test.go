@@ -18,6 +18,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -42,10 +43,10 @@ func attackedState(t *testing.T) *policy.State {
 		if err != nil {
 			t.Fatal(err)
 		}
-		changes = append(changes, &policy.PutMitigation{Mitigation: &policy.Mitigation{
-			ID: policy.MitigationID(n + 1), Origin: policy.FromPolicy, Phase: policy.Active, Customer: c.ID, Targets: c.Official, Created: noon(),
+		changes = append(changes, &policy.PutMitigation{Mitigation: &record.Mitigation{
+			ID: record.MitigationID(n + 1), Origin: record.FromPolicy, Phase: record.Active, Customer: c.ID, Targets: c.Official, Created: noon(),
 			Action: attack.Action{Kind: attack.Discard}, Rules: []flowspec.Rule{{Match: match, Actions: []flowspec.Action{flowspec.Discard()}}},
-			Offloads: []policy.Offload{{Upstream: "transit"}},
+			Offloads: []record.Offload{{Upstream: "transit"}},
 		}})
 	}
 	s, err := policy.NewState().Apply(policy.Entry{Index: 1, At: noon()}, changes)
@@ -101,7 +102,7 @@ func detection(s *policy.State, _ string) *pb.GetDetectionResponse {
 	return out
 }
 
-func effects(checks []policy.BaselineCheck) (out []policy.BaselineEffect) {
+func effects(checks []record.BaselineCheck) (out []record.BaselineEffect) {
 	for _, check := range checks {
 		for _, c := range check.Customers {
 			out = append(out, c.Baseline)
@@ -122,8 +123,8 @@ func TestOnlyLiveCustomersWithBaselinesAreReportedUnharmed(t *testing.T) {
 	second := &fakeCollector{baselines: map[byte]learned{1: {389, time.Hour, 200}, 2: quic}}
 	down := &fakeCollector{err: errors.New("connection refused")}
 	c := NewChecker(Deps{Collectors: []flow.Learner{down, first, second}, Detection: detection, Logger: slog.New(slog.DiscardHandler)})
-	const unknown, spared, harmed = policy.BaselineUnknown, policy.BaselineSpared, policy.BaselineHarmed
-	want := []policy.BaselineEffect{spared, harmed, spared, unknown, unknown, unknown, unknown, unknown}
+	const unknown, spared, harmed = record.BaselineUnknown, record.BaselineSpared, record.BaselineHarmed
+	want := []record.BaselineEffect{spared, harmed, spared, unknown, unknown, unknown, unknown, unknown}
 	s := attackedState(t)
 	if diff := cmp.Diff(want, effects(c.check(t.Context(), s, noon()))); diff != "" {
 		t.Errorf("effects on c0 to c7 (-want +got):\n%s", diff)
@@ -152,8 +153,8 @@ func TestBaselineNeedsEnoughOwnSamples(t *testing.T) {
 	collector := &fakeCollector{baselines: map[byte]learned{
 		1: {443, time.Hour, 1}, 2: {443, time.Hour, minSamples - 1}, 3: {443, time.Hour, minSamples}, 4: {443, time.Hour, 200},
 	}}
-	want := make([]policy.BaselineEffect, 8)
-	want[3] = policy.BaselineSpared
+	want := make([]record.BaselineEffect, 8)
+	want[3] = record.BaselineSpared
 	got := effects(NewChecker(Deps{Collectors: []flow.Learner{collector}, Detection: detection}).check(t.Context(), s, noon()))
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("effects on c0 to c7 (-want +got):\n%s", diff)
@@ -173,7 +174,7 @@ func TestCustomerIsCheckedAsSoonAsItIsLive(t *testing.T) {
 	s := attackedState(t)
 	c.check(t.Context(), s, noon())
 	status.State = "watched"
-	if got := effects(c.check(t.Context(), s, noon().Add(pollInterval)))[1]; got != policy.BaselineSpared {
+	if got := effects(c.check(t.Context(), s, noon().Add(pollInterval)))[1]; got != record.BaselineSpared {
 		t.Errorf("effect on c1 = %d, want BaselineSpared", got)
 	}
 }
@@ -182,7 +183,7 @@ func TestCustomerIsCheckedAsSoonAsItIsLive(t *testing.T) {
 // there is no collector, so that the leader can merge the rules of the victims.
 func TestStoreWithoutBaselinesGivesUnknownResults(t *testing.T) {
 	got := effects(NewChecker(Deps{Detection: detection}).check(t.Context(), attackedState(t), noon()))
-	if diff := cmp.Diff(make([]policy.BaselineEffect, 8), got); diff != "" {
+	if diff := cmp.Diff(make([]record.BaselineEffect, 8), got); diff != "" {
 		t.Errorf("effects on c0 to c7 (-want +got):\n%s", diff)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // Node provides the replicated state and the session status of the local BGP speaker.
@@ -23,7 +24,7 @@ type Node interface {
 // not safe for concurrent use.
 type Monitor struct {
 	lastPoll time.Time // zero before the first poll
-	sessions map[policy.MitigationID]sessionSnapshot
+	sessions map[record.MitigationID]sessionSnapshot
 }
 
 // sessionSnapshot holds the last observed state of the BGP session with a canary router.
@@ -52,7 +53,7 @@ func (t *Monitor) Poll(node Node, now time.Time) (results []decide.CanaryRequest
 		return nil
 	}
 	if t.sessions == nil {
-		t.sessions = map[policy.MitigationID]sessionSnapshot{}
+		t.sessions = map[record.MitigationID]sessionSnapshot{}
 	}
 	part := wanted.AllRoutes()
 	for _, keys := range st.Canaries() {
@@ -87,7 +88,7 @@ func (t *Monitor) Poll(node Node, now time.Time) (results []decide.CanaryRequest
 // sessionFailed reports whether the session with the canary router of m has failed since the canary
 // trial began. A router may drop the session in response to a rule before the monitor has noticed
 // the trial. On the first poll of a trial, any failure since previousPoll therefore counts.
-func (t *Monitor) sessionFailed(m *policy.Mitigation, session *wanted.SessionStatus, previousPoll time.Time) bool {
+func (t *Monitor) sessionFailed(m *record.Mitigation, session *wanted.SessionStatus, previousPoll time.Time) bool {
 	up := session.State.Up()
 	was, known := t.sessions[m.ID]
 	if !known || was.router != m.Canary.Router {

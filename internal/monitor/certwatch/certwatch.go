@@ -26,6 +26,7 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/internal/lib/atomicfile"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 const (
@@ -63,7 +64,7 @@ type Use struct {
 
 // Warning describes a certificate that expires soon, has expired or was refused.
 type Warning struct {
-	Identity policy.Principal // empty if unknown, or for a summary
+	Identity record.Principal // empty if unknown, or for a summary
 	Refused  bool             // false for an expiry warning
 	Revoked  bool
 	// Urgent is true if a detector or a node is locked out.
@@ -72,7 +73,7 @@ type Warning struct {
 }
 
 type certKey struct {
-	identity policy.Principal
+	identity record.Principal
 	serial   string
 }
 
@@ -254,7 +255,7 @@ func (w *Watcher) Warnings() []Warning {
 			out = append(out, r.Warning)
 		}
 	}
-	newest := make(map[policy.Principal]*Use)
+	newest := make(map[record.Principal]*Use)
 	for _, u := range w.used {
 		if n := newest[u.Identity]; n == nil || u.First.After(n.First) {
 			newest[u.Identity] = u
@@ -282,7 +283,7 @@ func (w *Watcher) Warnings() []Warning {
 	return out
 }
 
-func (w *Watcher) isClusterNode(p policy.Principal) bool {
+func (w *Watcher) isClusterNode(p record.Principal) bool {
 	_, ok := w.cluster.State().Member(strings.TrimPrefix(string(p), "member/"))
 	return ok
 }

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -242,7 +243,7 @@ func TestDetectionIsLostWhileSoleDetectorIsQuarantined(t *testing.T) {
 	c := newClock()
 	r := New(c.now)
 	mustReport(t, r, healthyCollector("a"))
-	s, err := policy.NewState().Apply(policy.Entry{Index: 1, At: c.at}, []policy.Change{&policy.PutQuarantine{Quarantine: policy.Quarantine{Source: "flows"}}})
+	s, err := policy.NewState().Apply(policy.Entry{Index: 1, At: c.at}, []policy.Change{&policy.PutQuarantine{Quarantine: record.Quarantine{Source: "flows"}}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -75,7 +76,7 @@ func TestServicesOfUntrustedDetectorsAreIgnored(t *testing.T) {
 	}{
 		{"some trust", trust(0.1), true},
 		{"no trust", trust(0), false},
-		{"quarantined", &policy.PutQuarantine{Quarantine: policy.Quarantine{Source: "tap", Until: clock.now().Add(time.Hour)}}, false},
+		{"quarantined", &policy.PutQuarantine{Quarantine: record.Quarantine{Source: "tap", Until: clock.now().Add(time.Hour)}}, false},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			state, err := policy.NewState().Apply(policy.Entry{Index: 1, At: clock.now()}, []policy.Change{tc.change})

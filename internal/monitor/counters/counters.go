@@ -25,6 +25,7 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -184,8 +185,8 @@ func (s *Store) Put(router string, req *pb.ReportEvidenceRequest, now time.Durat
 // any data. If a router that is polled or sends reports should have one of the rules but provides
 // no rate for it, the attack may pass there. The passed rate of that mitigation is then
 // incident.Unknown.
-func (s *Store) Rates(st *policy.State, now time.Duration) map[policy.MitigationID]incident.Count {
-	out := make(map[policy.MitigationID]incident.Count)
+func (s *Store) Rates(st *policy.State, now time.Duration) map[record.MitigationID]incident.Count {
+	out := make(map[record.MitigationID]incident.Count)
 	reports := slices.DeleteFunc(s.snapshot(now), func(r *routerCounters) bool { return r.standby })
 	if len(reports) == 0 {
 		return out
@@ -215,7 +216,7 @@ func (s *Store) Rates(st *policy.State, now time.Duration) map[policy.Mitigation
 			out[id] = total
 		}
 	}
-	maps.DeleteFunc(out, func(_ policy.MitigationID, c incident.Count) bool { return c == incident.Count{} })
+	maps.DeleteFunc(out, func(_ record.MitigationID, c incident.Count) bool { return c == incident.Count{} })
 	return out
 }
 

@@ -25,10 +25,10 @@ import (
 	"github.com/tidegate/tidegate/internal/router/telemetry"
 	"github.com/tidegate/tidegate/internal/testing/apitest"
 	"github.com/tidegate/tidegate/internal/testing/faketime"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -74,7 +74,7 @@ func (w *fixture) deps(elapsed func() time.Duration) Deps {
 func (w *fixture) write(r decide.Request) {
 	w.t.Helper()
 	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: r})
-	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
+	if err != nil || out.Decision.Verdict.Kind == record.Refused {
 		w.t.Fatalf("Write(%T) = %+v, %v; want an accepted request", r, out.Decision.Verdict, err)
 	}
 }
@@ -426,7 +426,7 @@ func BenchmarkRound(b *testing.B) {
 			w.store.setRouterCounters(w.poller.poll(b.Context(), &Target{Router: fmt.Sprint("r", i), Via: "edge1", Reader: reader}, &histories[i]))
 		}
 		rates := w.store.Rates(w.State(), w.now)
-		maps.DeleteFunc(rates, func(_ policy.MitigationID, c incident.Count) bool { return !c.Known() })
+		maps.DeleteFunc(rates, func(_ record.MitigationID, c incident.Count) bool { return !c.Known() })
 		return len(rates)
 	}
 	for range 6 {

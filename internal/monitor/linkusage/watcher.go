@@ -18,6 +18,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	ledger "github.com/tidegate/tidegate/policy/links"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 const (
@@ -338,12 +339,12 @@ func (w *Watcher) writeReport(ctx context.Context, r ledger.Report) error {
 		return fmt.Errorf("cannot reach the cluster: %w", err)
 	}
 	out, err := w.deps.Cluster.Write(ctx, controller.Command{
-		By: policy.Principal("member/" + w.deps.Node), Reason: "flows of " + r.Day.String(), Request: &decide.ReportLinksRequest{Report: r},
+		By: record.Principal("member/" + w.deps.Node), Reason: "flows of " + r.Day.String(), Request: &decide.ReportLinksRequest{Report: r},
 	})
 	if err != nil {
 		return fmt.Errorf("cannot record link usage: %w", err)
 	}
-	if v := out.Decision.Verdict; v.Kind == policy.Refused {
+	if v := out.Decision.Verdict; v.Kind == record.Refused {
 		return fmt.Errorf("cannot record link usage: %s", v.Reason.Text)
 	}
 	return nil

@@ -23,6 +23,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	ledger "github.com/tidegate/tidegate/policy/links"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // fixture is a fake cluster with a flow store, a Watcher on node n1, and two customers with one
@@ -69,7 +70,7 @@ func newFixture(t *testing.T, without ...inventory.CustomerID) *fixture {
 func (w *fixture) write(r decide.Request) {
 	w.t.Helper()
 	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: r})
-	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
+	if err != nil || out.Decision.Verdict.Kind == record.Refused {
 		w.t.Fatalf("Write(%T) = %+v, %v; want an accepted request", r, out.Decision, err)
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -51,7 +52,7 @@ const (
 // *controller.Controller.
 type Cluster interface {
 	State() *policy.State
-	ReportOutbound(policy.OutboundCheck)
+	ReportOutbound(record.OutboundCheck)
 }
 
 // Checker checks the flow stores for traffic from unassigned addresses. Create it with NewChecker.
@@ -100,8 +101,8 @@ func (c *Checker) Run(ctx context.Context) error {
 }
 
 // check queries all stores. It does nothing if no unassigned address may get rules.
-func (c *Checker) check(ctx context.Context, s *policy.State, now time.Time) policy.OutboundCheck {
-	check := policy.OutboundCheck{Checked: s.MitigableUnassigned(), Gaps: map[flowspec.Family]policy.OutboundGap{}}
+func (c *Checker) check(ctx context.Context, s *policy.State, now time.Time) record.OutboundCheck {
+	check := record.OutboundCheck{Checked: s.MitigableUnassigned(), Gaps: map[flowspec.Family]record.OutboundGap{}}
 	if len(check.Checked) == 0 {
 		return check
 	}
@@ -139,12 +140,12 @@ func (c *Checker) check(ctx context.Context, s *policy.State, now time.Time) pol
 		if c.gapSince[family].IsZero() {
 			c.gapSince[family] = now
 		}
-		check.Gaps[family] = policy.OutboundGap{Problem: problem, For: now.Sub(c.gapSince[family])}
+		check.Gaps[family] = record.OutboundGap{Problem: problem, For: now.Sub(c.gapSince[family])}
 	}
 	for _, address := range slices.SortedFunc(maps.Keys(c.senders), netip.Addr.Compare) {
-		check.Senders = append(check.Senders, policy.UnassignedSender{Address: address, Network: flow.Network(address)})
+		check.Senders = append(check.Senders, record.UnassignedSender{Address: address, Network: flow.Network(address)})
 	}
-	check.Senders = slices.CompactFunc(check.Senders, func(a, b policy.UnassignedSender) bool { return a.Network == b.Network })
+	check.Senders = slices.CompactFunc(check.Senders, func(a, b record.UnassignedSender) bool { return a.Network == b.Network })
 	return check
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // fakeStore holds the flows of one router, given as pairs of source and destination.
@@ -99,7 +100,7 @@ func TestUnassignedSendersAreKeptUntilInventoryListsThem(t *testing.T) {
 	// looks forged.
 	second := &fakeStore{samples: 1, flows: [][2]string{{"10.0.7.2", "192.0.2.1"}, {"10.0.8.8", "10.0.9.9"}}}
 	c := NewChecker(nil, []flow.Store{&fakeStore{}, second})
-	want := []policy.UnassignedSender{{Address: netip.MustParseAddr("10.0.7.2"), Network: netip.MustParsePrefix("10.0.7.0/24")}}
+	want := []record.UnassignedSender{{Address: netip.MustParseAddr("10.0.7.2"), Network: netip.MustParsePrefix("10.0.7.0/24")}}
 	for _, after := range []time.Duration{0, time.Hour} {
 		if got := c.check(t.Context(), stateWith(t), now.Add(after)).Senders; !slices.Equal(got, want) {
 			t.Errorf("senders after %s = %v, want %v", after, got, want)

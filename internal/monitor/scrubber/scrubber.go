@@ -17,6 +17,7 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // tick is the interval at which due checks are started and results are reported.
@@ -27,7 +28,7 @@ const tick = 250 * time.Millisecond
 type Cluster interface {
 	State() *policy.State
 	Leader() (m controller.Member, self, known bool)
-	ReportScrubbers([]policy.ScrubberCheck, []policy.DiversionRate)
+	ReportScrubbers([]record.ScrubberCheck, []record.DiversionRate)
 }
 
 // Deps holds the dependencies of a Watcher.
@@ -45,7 +46,7 @@ type Watcher struct {
 	deps           Deps
 	leaderSince    time.Time // zero unless this node is the leader
 	ratesUpdatedAt time.Time
-	rates          []policy.DiversionRate
+	rates          []record.DiversionRate
 
 	mu      sync.Mutex // guards targets and their fields
 	targets map[string]*checkState
@@ -53,7 +54,7 @@ type Watcher struct {
 
 // checkState holds the state of one scrubber's health check.
 type checkState struct {
-	check   policy.ScrubberCheck
+	check   record.ScrubberCheck
 	started time.Time
 	running bool
 }
@@ -92,11 +93,11 @@ func (w *Watcher) poll(ctx context.Context, probes *sync.WaitGroup, now time.Tim
 	if w.leaderSince.IsZero() {
 		w.leaderSince = now
 	}
-	var checks []policy.ScrubberCheck
+	var checks []record.ScrubberCheck
 	for d := range st.Scrubbers() {
 		t := w.targets[d.Name]
 		if t == nil || t.check.URL != d.HealthCheck.URL {
-			t = &checkState{check: policy.ScrubberCheck{Name: d.Name, URL: d.HealthCheck.URL, Since: now, At: now}}
+			t = &checkState{check: record.ScrubberCheck{Name: d.Name, URL: d.HealthCheck.URL, Since: now, At: now}}
 			w.targets[d.Name] = t
 		}
 		if !t.running && now.Sub(t.started) > d.HealthCheck.Every()-tick/2 {
@@ -107,10 +108,10 @@ func (w *Watcher) poll(ctx context.Context, probes *sync.WaitGroup, now time.Tim
 		checks = append(checks, t.check)
 	}
 	maps.DeleteFunc(w.targets, func(name string, _ *checkState) bool {
-		return !slices.ContainsFunc(checks, func(c policy.ScrubberCheck) bool { return c.Name == name })
+		return !slices.ContainsFunc(checks, func(c record.ScrubberCheck) bool { return c.Name == name })
 	})
 	if now.Sub(w.ratesUpdatedAt) >= time.Second {
-		complete := now.Sub(w.leaderSince) > policy.EscalationFreshness
+		complete := now.Sub(w.leaderSince) > record.EscalationFreshness
 		w.rates = diversionRates(st, w.deps.Traffic, complete, now)
 		w.ratesUpdatedAt = now
 	}
@@ -140,7 +141,7 @@ func (w *Watcher) runCheck(ctx context.Context, t *checkState, check inventory.H
 	c.Problem = problem
 	c.At = now
 	c.Count++
-	if problem != "" && c.Count == policy.FailedChecks {
+	if problem != "" && c.Count == record.FailedChecks {
 		w.deps.Logger.Warn("scrubber health check failed", "scrubber", c.Name, "url", c.URL, "error", problem)
 	}
 }

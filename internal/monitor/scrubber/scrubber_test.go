@@ -26,6 +26,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestHealthCheckReportsCauseOfFailure checks that Probe succeeds for a healthy HTTP or TCP
@@ -103,7 +104,7 @@ type fakeCluster struct {
 	leads atomic.Bool
 
 	mu     sync.Mutex // guards checks
-	checks []policy.ScrubberCheck
+	checks []record.ScrubberCheck
 }
 
 func (c *fakeCluster) State() *policy.State { return c.state }
@@ -112,7 +113,7 @@ func (c *fakeCluster) Leader() (controller.Member, bool, bool) {
 	return controller.Member{}, c.leads.Load(), true
 }
 
-func (c *fakeCluster) ReportScrubbers(checks []policy.ScrubberCheck, _ []policy.DiversionRate) {
+func (c *fakeCluster) ReportScrubbers(checks []record.ScrubberCheck, _ []record.DiversionRate) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.checks = checks
@@ -184,11 +185,11 @@ func TestLeaderCountsConsecutiveScrubberChecks(t *testing.T) {
 	})
 }
 
-func diversion(id policy.MitigationID, target string, standby reason.Code) *policy.PutMitigation {
+func diversion(id record.MitigationID, target string, standby reason.Code) *policy.PutMitigation {
 	at := []netip.Prefix{netip.MustParsePrefix(target)}
-	return &policy.PutMitigation{Mitigation: &policy.Mitigation{
-		ID: id, Phase: policy.Active, Customer: "uni", Targets: at, Cut: policy.Cut{Pieces: at}, Action: attack.Scrub("a"),
-		Diversion: policy.Diversion{Scrubber: "a", Standby: reason.Reason{Code: standby}},
+	return &policy.PutMitigation{Mitigation: &record.Mitigation{
+		ID: id, Phase: record.Active, Customer: "uni", Targets: at, Cut: record.Cut{Pieces: at}, Action: attack.Scrub("a"),
+		Diversion: record.Diversion{Scrubber: "a", Standby: reason.Reason{Code: standby}},
 	}}
 }
 
@@ -198,10 +199,10 @@ func diversion(id policy.MitigationID, target string, standby reason.Code) *poli
 func TestDiversionRatesCountEachAttackOnce(t *testing.T) {
 	t.Parallel()
 	discard := diversion(5, "203.0.113.1/32", "")
-	discard.Mitigation.Action, discard.Mitigation.Diversion = attack.Action{Kind: attack.Discard}, policy.Diversion{}
+	discard.Mitigation.Action, discard.Mitigation.Diversion = attack.Action{Kind: attack.Discard}, record.Diversion{}
 	st := stateOf(t, putScrubber("a"), &policy.PutDocument{Document: &inventory.Customer{ID: "uni", Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}}},
 		diversion(1, "203.0.113.0/28", ""), diversion(2, "203.0.113.1/32", ""), diversion(3, "203.0.113.64/32", reason.ScrubberFull), diversion(4, "203.0.113.99/32", ""),
-		discard, &policy.PutAttack{Attack: policy.Attack{Source: "x", AttackID: "discarded", Mitigation: 5}})
+		discard, &policy.PutAttack{Attack: record.Attack{Source: "x", AttackID: "discarded", Mitigation: 5}})
 	book := incident.New(incident.Config{})
 	for _, a := range []struct {
 		source, id, target string
@@ -215,15 +216,15 @@ func TestDiversionRatesCountEachAttackOnce(t *testing.T) {
 		{"x", "elsewhere", "203.0.113.200/32", 8000},
 	} {
 		sig := &attack.Signal{Source: a.source, AttackID: a.id, Kind: attack.SignalStart, Targets: []netip.Prefix{netip.MustParsePrefix(a.target)}, BitsPerSecond: a.bits}
-		book.Add(st, sig, policy.Verdict{}, time.Now(), incident.Facts{})
+		book.Add(st, sig, record.Verdict{}, time.Now(), incident.Facts{})
 	}
 	// The rates are in bytes per second. M1 gets the 80 + 160 bit/s of detector x, which exceed the
 	// 200 of detector y. M3, which is on standby, gets 800 bit/s.
-	want := []policy.DiversionRate{{ID: 1, Rate: 30}, {ID: 3, Rate: 100}}
+	want := []record.DiversionRate{{ID: 1, Rate: 30}, {ID: 3, Rate: 100}}
 	if diff := cmp.Diff(want, diversionRates(st, book, false, time.Now())); diff != "" {
 		t.Errorf("diversionRates() with an incomplete list of attacks (-want +got):\n%s", diff)
 	}
-	want = []policy.DiversionRate{want[0], {ID: 2}, want[1], {ID: 4}}
+	want = []record.DiversionRate{want[0], {ID: 2}, want[1], {ID: 4}}
 	if diff := cmp.Diff(want, diversionRates(st, book, true, time.Now())); diff != "" {
 		t.Errorf("diversionRates() with a complete list of attacks (-want +got):\n%s", diff)
 	}

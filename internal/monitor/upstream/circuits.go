@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -69,7 +70,7 @@ func (w *Watcher) observeCircuits(_ context.Context, now time.Time) {
 
 // whyInconclusive returns the reason why the absence of a flood from an analysis does not show that
 // ordinary traffic fills the circuit, or "" if it does.
-func whyInconclusive(st *policy.State, analysis *transit.Analysis, load policy.LinkLoad) string {
+func whyInconclusive(st *policy.State, analysis *transit.Analysis, load record.LinkLoad) string {
 	bits := 8 * float64(load.Rate)
 	if analysis.Unknown == "" && st.Fills(load) && analysis.Received < minSampledShare*bits {
 		return "the flow samples show only " + format.Percent(analysis.Received/bits) + " of the load"
@@ -78,9 +79,9 @@ func whyInconclusive(st *policy.State, analysis *transit.Analysis, load policy.L
 }
 
 // sampledUntil returns the value of CircuitReading.SampledUntil.
-func sampledUntil(u *inventory.Upstream, analysis *transit.Analysis, load policy.LinkLoad) time.Time {
+func sampledUntil(u *inventory.Upstream, analysis *transit.Analysis, load record.LinkLoad) time.Time {
 	coversLoad := analysis.Received >= minSampledShare*8*float64(load.Rate)
-	hasRoom := analysis.Received < policy.FullShare*8*float64(u.Capacity)
+	hasRoom := analysis.Received < record.FullShare*8*float64(u.Capacity)
 	if len(analysis.Overloaded) > 0 || (analysis.Timely && coversLoad && hasRoom) {
 		return analysis.To
 	}

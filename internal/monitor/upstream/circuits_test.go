@@ -9,6 +9,7 @@ import (
 	"github.com/tidegate/tidegate/internal/testing/apitest"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestLateSamplesDoNotRuleOutAFlood checks that an analysis without a flood counts as conclusive
@@ -18,7 +19,7 @@ func TestLateSamplesDoNotRuleOutAFlood(t *testing.T) {
 	if err := cluster.Put(&policy.PutDocument{Document: &inventory.Upstream{Name: "transit-a", Capacity: 10e9 / 8}}); err != nil {
 		t.Fatal(err)
 	}
-	load := policy.LinkLoad{Upstream: "transit-a", Rate: 10e9 / 8}
+	load := record.LinkLoad{Upstream: "transit-a", Rate: 10e9 / 8}
 	for received, want := range map[float64]string{9.5e9: "", 4e9: "the flow samples show only 40 % of the load"} {
 		if got := whyInconclusive(cluster.State(), &transit.Analysis{Received: received}, load); got != want {
 			t.Errorf("whyInconclusive() with %g bit/s sampled = %q, want %q", received, got, want)
@@ -43,7 +44,7 @@ func TestSamplesProveSpareCapacityOnlyIfTheyExplainTheLoad(t *testing.T) {
 		"full of floods":        {transit.Analysis{Timely: true, Received: 10e9, Overloaded: []time.Time{now}}, true},
 	} {
 		row.analysis.To = now
-		if got := sampledUntil(u, &row.analysis, policy.LinkLoad{Rate: 4e9 / 8}).Equal(now); got != row.want {
+		if got := sampledUntil(u, &row.analysis, record.LinkLoad{Rate: 4e9 / 8}).Equal(now); got != row.want {
 			t.Errorf("%s: conclusive = %v, want %v", name, got, row.want)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"github.com/tidegate/tidegate/internal/monitor/upstream"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestUpstreamMetricsOmitUnknownValues checks that an upstream without a stated capacity has no
@@ -24,7 +24,7 @@ func TestUpstreamMetricsOmitUnknownValues(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"transit-a", "transit-b"} {
-		c.Node("n1").ReportLoad(policy.LinkLoad{Upstream: name, Rate: 40e9 / 8, At: now, Source: "detector/flowmon"})
+		c.Node("n1").ReportLoad(record.LinkLoad{Upstream: name, Rate: 40e9 / 8, At: now, Source: "detector/flowmon"})
 	}
 	const capacity = `
 # HELP tidegate_upstream_capacity_bits_per_second Total capacity of the transit circuits to an upstream; absent if not configured.

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/internal/router/telemetry/snmp"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // routerPollInterval is the time between two polls of the routers' interface counters.
@@ -50,8 +50,8 @@ func (w *Watcher) pollRouters(ctx context.Context, now time.Time) {
 
 // sumInterfaceLoads returns the total inbound rate on the interfaces that connect to the upstream
 // u, and the ports to poll. If the sum lacks an interface, the result incomplete holds the reason.
-func (w *Watcher) sumInterfaceLoads(u *inventory.Upstream, addresses map[string]netip.Addr, now time.Time) (sum policy.LinkLoad, ports []snmp.Port, incomplete string) {
-	sum = policy.LinkLoad{Upstream: u.Name, At: now, Source: FromRouters}
+func (w *Watcher) sumInterfaceLoads(u *inventory.Upstream, addresses map[string]netip.Addr, now time.Time) (sum record.LinkLoad, ports []snmp.Port, incomplete string) {
+	sum = record.LinkLoad{Upstream: u.Name, At: now, Source: FromRouters}
 	agents := make(map[string]netip.AddrPort)
 	for _, r := range u.Routers {
 		if _, known := agents[r.Router]; !known || r.SNMP != "" {

@@ -18,6 +18,7 @@ import (
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // maxPlausibleLoadFactor is the multiple of an upstream's capacity above which a reported load is
@@ -29,8 +30,8 @@ const maxPlausibleLoadFactor = 2
 type Cluster interface {
 	State() *policy.State
 	Leader() (m controller.Member, self, known bool)
-	ReportLoad(l policy.LinkLoad)
-	Loads() []policy.LinkLoad
+	ReportLoad(l record.LinkLoad)
+	Loads() []record.LinkLoad
 }
 
 // IsImplausible reports whether rate exceeds twice the configured capacity of u. It returns false
@@ -42,8 +43,8 @@ func IsImplausible(u *inventory.Upstream, rate flowspec.BytesPerSecond) bool {
 // LoadOf returns the inbound load of u from the recent reports in loads, and false if there is
 // none. Fresh reports take precedence over older ones. Among equally fresh reports it picks the
 // highest, because each source may miss part of the traffic.
-func LoadOf(u *inventory.Upstream, loads []policy.LinkLoad, now time.Time) (load policy.LinkLoad, known bool) {
-	isFresh := func(l policy.LinkLoad) bool { return now.Sub(l.At) <= policy.LoadFreshness }
+func LoadOf(u *inventory.Upstream, loads []record.LinkLoad, now time.Time) (load record.LinkLoad, known bool) {
+	isFresh := func(l record.LinkLoad) bool { return now.Sub(l.At) <= record.LoadFreshness }
 	for _, l := range loads {
 		if l.Upstream != u.Name || now.Sub(l.At) > controller.LoadsRemembered {
 			continue
@@ -63,7 +64,7 @@ type Route struct {
 	// Classes lists the packet classes to discard, sorted. It is empty if all traffic is discarded.
 	Classes []string
 	// For lists the mitigations that request the route.
-	For []*policy.Mitigation
+	For []*record.Mitigation
 }
 
 // RequestedRoutes returns the routes that ask upstreams to discard traffic, keyed by upstream name.

@@ -17,6 +17,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // transit returns an upstream of 100 Gbps that is connected to the interface iface of edge1.
@@ -41,14 +42,14 @@ func newCluster(t *testing.T, now time.Time, docs ...inventory.Document) *apites
 
 // upstreamMitigation returns a mitigation that asks the upstreams to discard the traffic to an
 // address.
-func upstreamMitigation(id policy.MitigationID, address string, ends time.Time, upstreams ...string) *policy.PutMitigation {
+func upstreamMitigation(id record.MitigationID, address string, ends time.Time, upstreams ...string) *policy.PutMitigation {
 	p := netip.MustParsePrefix(address)
 	family := flowspec.IPv4
 	if p.Addr().Is6() {
 		family = flowspec.IPv6
 	}
-	return &policy.PutMitigation{Mitigation: &policy.Mitigation{
-		ID: id, Origin: policy.FromOperator, Phase: policy.Active, Customer: "uni-a", Targets: []netip.Prefix{p}, Cut: policy.Cut{Pieces: []netip.Prefix{p}},
+	return &policy.PutMitigation{Mitigation: &record.Mitigation{
+		ID: id, Origin: record.FromOperator, Phase: record.Active, Customer: "uni-a", Targets: []netip.Prefix{p}, Cut: record.Cut{Pieces: []netip.Prefix{p}},
 		Rules:  []flowspec.Rule{{Match: flowspec.Match{Family: family, Components: []flowspec.Component{flowspec.Destination(p)}}}},
 		Action: attack.AskUpstream(upstreams...), Lifetime: time.Hour, Expires: ends,
 	}}
@@ -60,20 +61,20 @@ func upstreamMitigation(id policy.MitigationID, address string, ends time.Time, 
 func TestLoadOfPrefersFreshThenHighestReport(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2026, 12, 1, 3, 0, 0, 0, time.UTC)
-	load := func(name, source string, gigabits float64, ago time.Duration) policy.LinkLoad {
-		return policy.LinkLoad{Upstream: name, Source: source, Rate: flowspec.BytesPerSecond(gigabits * 1e9 / 8), At: now.Add(-ago)}
+	load := func(name, source string, gigabits float64, ago time.Duration) record.LinkLoad {
+		return record.LinkLoad{Upstream: name, Source: source, Rate: flowspec.BytesPerSecond(gigabits * 1e9 / 8), At: now.Add(-ago)}
 	}
 	for _, row := range []struct {
 		name  string
-		loads []policy.LinkLoad
+		loads []record.LinkLoad
 		want  string
 	}{
 		{"no reports", nil, ""},
-		{"a report for another upstream", []policy.LinkLoad{load("transit-b", "a", 97, 0)}, ""},
-		{"too old", []policy.LinkLoad{load("transit-a", "a", 97, 3*time.Minute)}, ""},
-		{"the greatest of several", []policy.LinkLoad{load("transit-a", "a", 40, 0), load("transit-a", "b", 97, 20*time.Second), load("transit-a", "c", 60, 0)}, "b"},
-		{"a new one before an old one", []policy.LinkLoad{load("transit-a", "a", 97, time.Minute), load("transit-a", "b", 20, 0)}, "b"},
-		{"an old one if there is no other", []policy.LinkLoad{load("transit-a", "a", 97, time.Minute)}, "a"},
+		{"a report for another upstream", []record.LinkLoad{load("transit-b", "a", 97, 0)}, ""},
+		{"too old", []record.LinkLoad{load("transit-a", "a", 97, 3*time.Minute)}, ""},
+		{"the greatest of several", []record.LinkLoad{load("transit-a", "a", 40, 0), load("transit-a", "b", 97, 20*time.Second), load("transit-a", "c", 60, 0)}, "b"},
+		{"a new one before an old one", []record.LinkLoad{load("transit-a", "a", 97, time.Minute), load("transit-a", "b", 20, 0)}, "b"},
+		{"an old one if there is no other", []record.LinkLoad{load("transit-a", "a", 97, time.Minute)}, "a"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
@@ -93,7 +94,7 @@ func TestRequestedRoutesMergeMitigationsPerAddress(t *testing.T) {
 	c := newCluster(t, now, transit("transit-a", ""), transit("transit-b", ""))
 	held := upstreamMitigation(5, "203.0.113.5/32", now.Add(2*time.Hour), "transit-a")
 	// The route is withdrawn when the hold ends.
-	held.Mitigation.Hold = policy.Hold{For: 30 * time.Minute, Until: now.Add(30 * time.Minute)}
+	held.Mitigation.Hold = record.Hold{For: 30 * time.Minute, Until: now.Add(30 * time.Minute)}
 	if err := c.Put(
 		upstreamMitigation(1, "203.0.113.9/32", now.Add(time.Hour), "transit-a"),
 		upstreamMitigation(2, "203.0.113.9/32", now.Add(2*time.Hour), "transit-a", "transit-b/ntp"),

@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/internal/router/telemetry/snmp"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 const (
@@ -170,7 +171,7 @@ func (w *Watcher) pollFlowStore(ctx context.Context, now time.Time) {
 			problems[u.Name] = problem
 			continue
 		}
-		w.deps.Cluster.ReportLoad(policy.LinkLoad{Upstream: u.Name, Rate: rate, At: to, Over: in.period, Source: FromFlows})
+		w.deps.Cluster.ReportLoad(record.LinkLoad{Upstream: u.Name, Rate: rate, At: to, Over: in.period, Source: FromFlows})
 	}
 }
 
@@ -257,7 +258,7 @@ func (e *ingressTraffic) upstreamRate(st *policy.State, u *inventory.Upstream) (
 	case IsImplausible(u, rate):
 		return 0, fmt.Sprintf("the flow store shows %s inbound, more than twice the capacity of %s; "+
 			"correct the capacity or the sampling rate", rate, u.Capacity)
-	case st.Fills(policy.LinkLoad{Upstream: u.Name, Rate: rate}):
+	case st.Fills(record.LinkLoad{Upstream: u.Name, Rate: rate}):
 		return rate, ""
 	}
 	return rate, problem

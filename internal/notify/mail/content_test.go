@@ -21,6 +21,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -38,7 +39,7 @@ func (w *fixture) startAttackMitigation(target string) {
 
 // blockScanner starts a mitigation without a vector that discards the traffic from one source
 // address, on behalf of the given principal.
-func (w *fixture) blockScanner(by policy.Principal) {
+func (w *fixture) blockScanner(by record.Principal) {
 	w.t.Helper()
 	match, err := flowspec.NewMatch(flowspec.IPv4, flowspec.Source(netip.MustParsePrefix("198.51.100.200/32")))
 	if err != nil {
@@ -47,7 +48,7 @@ func (w *fixture) blockScanner(by policy.Principal) {
 	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: by, Reason: "scanner", Request: &decide.StartRequest{
 		Targets: []netip.Prefix{netip.MustParsePrefix("203.0.113.7/32")}, Match: match, Action: attack.Action{Kind: attack.Discard}, Lifetime: 24 * time.Hour,
 	}})
-	if err != nil || out.Decision.Verdict.Kind != policy.Mitigated {
+	if err != nil || out.Decision.Verdict.Kind != record.Mitigated {
 		w.t.Fatalf("starting the mitigation: error %v, verdict %+v; want no error and Mitigated", err, out.Decision.Verdict)
 	}
 }
@@ -94,7 +95,7 @@ func TestMailWordingMatchesKindOfMitigation(t *testing.T) {
 				})
 				row.do(w)
 				c, _ := w.State().Customer("uni-a")
-				notices := slices.DeleteFunc(slices.Collect(w.State().Notices()), func(n *policy.Waiting) bool { return row.last && n.Mitigation.ID == 1 })
+				notices := slices.DeleteFunc(slices.Collect(w.State().Notices()), func(n *record.Waiting) bool { return row.last && n.Mitigation.ID == 1 })
 				texts, err := LoadTemplates("", "")
 				if err != nil {
 					t.Fatal(err)
@@ -125,7 +126,7 @@ func (*linkFlood) Changed() <-chan struct{} { return nil }
 func (f *linkFlood) Attacks(s *policy.State, now time.Time) []*incident.SignalRecord {
 	return []*incident.SignalRecord{{
 		First: s.At(), Last: now, Vector: "udp_flood", Bits: float64(f.bits.Load()), Customer: "uni-a", Link: link,
-		Verdict: policy.Verdict{Kind: policy.Refused, Reason: reason.Reason{Code: reason.TargetProtected}},
+		Verdict: record.Verdict{Kind: record.Refused, Reason: reason.Reason{Code: reason.TargetProtected}},
 	}}
 }
 
@@ -197,11 +198,11 @@ func TestClosingMailIsDueAfterLastWithdrawal(t *testing.T) {
 	w.startAttackMitigation("203.0.113.10/32")
 	w.startAttackMitigation("203.0.113.20/32")
 	w.Advance(time.Hour)
-	closes := func(l *customerMail) bool { return l.notices[0].Kind == policy.NoticeOver }
+	closes := func(l *customerMail) bool { return l.notices[0].Kind == record.NoticeOver }
 	// M1 is withdrawn while M2 is still active, and then M2 is withdrawn.
 	for i, want := range []bool{false, true} {
-		w.write(&decide.WithdrawRequest{ID: policy.MitigationID(i + 1)})
-		w.Advance(policy.NoticeFirst + time.Second)
+		w.write(&decide.WithdrawRequest{ID: record.MitigationID(i + 1)})
+		w.Advance(record.NoticeFirst + time.Second)
 		w.write(&decide.LeaseRequest{})
 		if got := slices.ContainsFunc((&Config{From: "noc@example.net"}).dueMails(w.State()), closes); got != want {
 			t.Errorf("after %d withdrawals: closing mail is due = %v, want %v", i+1, got, want)

@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/links"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -19,7 +20,7 @@ import (
 type customerMail struct {
 	customer *inventory.Customer
 	due      time.Time
-	notices  []*policy.Waiting
+	notices  []*record.Waiting
 	to       string // empty if no recipient is left
 	// id is the Message-ID of the email with all its notices, without angle brackets.
 	id string
@@ -81,8 +82,8 @@ func finalMailDueTimes(s *policy.State) map[inventory.CustomerID]time.Time {
 	out := map[inventory.CustomerID]time.Time{}
 	for w := range s.Notices() {
 		m := w.Mitigation
-		due := m.EndedAt.Add(policy.NoticeFirst)
-		if m.Phase == policy.Over && s.ActiveCountOf(m.Customer) == 0 && due.After(out[m.Customer]) {
+		due := m.EndedAt.Add(record.NoticeFirst)
+		if m.Phase == record.Over && s.ActiveCountOf(m.Customer) == 0 && due.After(out[m.Customer]) {
 			out[m.Customer] = due
 		}
 	}
@@ -92,12 +93,12 @@ func finalMailDueTimes(s *policy.State) map[inventory.CustomerID]time.Time {
 // sendTime returns the time at which a notice is sent: its due time, or the time of the customer's
 // final email if that is earlier. During the customer's quiet hours, the notice is postponed until
 // they end, unless it reports that all traffic to some addresses is discarded.
-func (c *Config) sendTime(customer *inventory.Customer, w *policy.Waiting, closing time.Time) time.Time {
+func (c *Config) sendTime(customer *inventory.Customer, w *record.Waiting, closing time.Time) time.Time {
 	due := w.Due
 	if !closing.IsZero() && closing.Before(due) {
 		due = closing
 	}
-	if w.Kind != policy.NoticeCutOff && c.Zone != nil {
+	if w.Kind != record.NoticeCutOff && c.Zone != nil {
 		if until, quiet := customer.Mail.Quiet(due.In(c.Zone)); quiet {
 			return until
 		}
@@ -130,7 +131,7 @@ func (c *Config) splitByRecipient(l *customerMail) []*customerMail {
 
 // messageID returns a deterministic Message-ID, so that an email that is sent again has the same
 // ID.
-func (c *Config) messageID(k policy.NoticeKey, to string) string {
+func (c *Config) messageID(k record.NoticeKey, to string) string {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q M%d %s %d %q", c.Cluster, k.Mitigation, k.Kind, k.Due.UnixNano(), to))
 	return hex.EncodeToString(sum[:16]) + "@" + c.Domain()
 }
@@ -144,8 +145,8 @@ func (l *customerMail) maxWaitForServer() time.Duration {
 	return noServerWait
 }
 
-func (l *customerMail) noticeKeys() []policy.NoticeKey {
-	out := make([]policy.NoticeKey, len(l.notices))
+func (l *customerMail) noticeKeys() []record.NoticeKey {
+	out := make([]record.NoticeKey, len(l.notices))
 	for i, w := range l.notices {
 		out[i] = w.Key()
 	}
@@ -155,7 +156,7 @@ func (l *customerMail) noticeKeys() []policy.NoticeKey {
 // mailOutcome is the result of an email, to be recorded in the raft log. The field link is set for
 // an email about links, and the embedded Mailed for any other.
 type mailOutcome struct {
-	policy.Mailed
+	record.Mailed
 	link *links.Letter
 }
 
@@ -163,14 +164,14 @@ func (l *customerMail) sentOutcome(text string) mailOutcome {
 	if l.link != nil {
 		return l.linkOutcome("")
 	}
-	return mailOutcome{Mailed: policy.Mailed{Notices: l.noticeKeys(), Address: l.to, What: policy.EventTold, Text: l.to + ": " + text}}
+	return mailOutcome{Mailed: record.Mailed{Notices: l.noticeKeys(), Address: l.to, What: record.EventTold, Text: l.to + ": " + text}}
 }
 
 func (l *customerMail) failedOutcome(cause string) mailOutcome {
 	if l.link != nil {
 		return l.linkOutcome(cleanLine(cause, 300))
 	}
-	return mailOutcome{Mailed: policy.Mailed{Notices: l.noticeKeys(), Address: l.to, What: policy.EventNotTold, Text: l.to + ": " + cleanLine(cause, 300)}}
+	return mailOutcome{Mailed: record.Mailed{Notices: l.noticeKeys(), Address: l.to, What: record.EventNotTold, Text: l.to + ": " + cleanLine(cause, 300)}}
 }
 
 // linkOutcome returns the outcome that removes an email about links from the queue. The argument is

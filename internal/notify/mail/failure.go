@@ -9,8 +9,8 @@ import (
 
 	"github.com/wneessen/go-mail"
 
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 const (
@@ -74,9 +74,9 @@ func (s *Sender) recordDelay(l *customerMail, began time.Time, err error) {
 	if text == "" {
 		return
 	}
-	note := policy.Mailed{What: policy.EventMailDelayed, Text: text + "; retrying for a day"}
+	note := record.Mailed{What: record.EventMailDelayed, Text: text + "; retrying for a day"}
 	for _, w := range l.notices {
-		if !w.Mitigation.Has(policy.EventMailDelayed) {
+		if !w.Mitigation.Has(record.EventMailDelayed) {
 			note.Notices = append(note.Notices, w.Key())
 		}
 	}

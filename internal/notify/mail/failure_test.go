@@ -13,9 +13,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tidegate/tidegate/internal/testing/faketime"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // withSender runs f on the fake clock, with a running Sender and one active mitigation for a
@@ -41,7 +41,7 @@ func TestSMTPRejectionIsReportedAndRetried(t *testing.T) {
 	for _, reply := range []string{"554 5.7.1 relay denied", "504 5.5.2 need full name", "550 5.1.0 unknown sender", "450 4.2.0 later"} {
 		s := &fakeSMTPServer{rcptReply: reply}
 		withSender(t, s, func(t *testing.T, w *fixture, sender *Sender) {
-			w.advanceTime(policy.NoticeFirst)
+			w.advanceTime(record.NoticeFirst)
 			if got := sender.Failures(); (len(got) > 0) != (reply[0] == '5') {
 				t.Errorf("reply %q, after the first attempt: Failures() = %v, want a failure exactly if the reply is 5xx", reply, got)
 			}
@@ -69,7 +69,7 @@ func TestUnknownRecipientIsReported(t *testing.T) {
 	t.Parallel()
 	const reply = "550 5.1.1 no such user"
 	withSender(t, &fakeSMTPServer{rcptReply: reply}, func(t *testing.T, w *fixture, sender *Sender) {
-		w.advanceTime(policy.NoticeFirst)
+		w.advanceTime(record.NoticeFirst)
 		m, _ := w.State().Mitigation(1)
 		if diff := cmp.Diff([]string{noc + ": " + reply}, sender.Failures()["uni-a"]); diff != "" || !strings.Contains(m.NotTold(), reply) {
 			t.Errorf("NotTold() = %q, want it to contain %q; Failures() (-want +got):\n%s", m.NotTold(), reply, diff)
@@ -85,14 +85,14 @@ func TestShortMitigationIsMailed(t *testing.T) {
 		withSender(t, &fakeSMTPServer{greetingDelay: 45 * time.Second}, func(t *testing.T, w *fixture, _ *Sender) {
 			// The mail about M1 becomes due, and the Sender waits 45 seconds for the server's
 			// greeting.
-			w.advanceTime(policy.NoticeFirst)
+			w.advanceTime(record.NoticeFirst)
 			w.startRateLimit("203.0.113.11/32")
 			time.Sleep(lasts)
 			w.write(&decide.WithdrawRequest{ID: 2})
-			w.advanceTime(policy.NoticeNext)
+			w.advanceTime(record.NoticeNext)
 			w.advanceTime(time.Minute)
-			if m, _ := w.State().Mitigation(2); !m.Has(policy.EventTold) {
-				t.Errorf("mitigation lasting %s: history = %v, want a %q event", lasts, m.History, policy.EventTold)
+			if m, _ := w.State().Mitigation(2); !m.Has(record.EventTold) {
+				t.Errorf("mitigation lasting %s: history = %v, want a %q event", lasts, m.History, record.EventTold)
 			}
 		})
 	}
@@ -106,10 +106,10 @@ func TestEndOfMitigationIsMailedOnce(t *testing.T) {
 	withSender(t, s, func(t *testing.T, w *fixture, _ *Sender) {
 		// Advance moves only the cluster's clock, so M1 ends before the Sender sees the first mail
 		// as due.
-		w.Advance(policy.NoticeFirst)
+		w.Advance(record.NoticeFirst)
 		w.write(&decide.WithdrawRequest{ID: 1})
 		w.advanceTime(time.Minute)
-		w.advanceTime(policy.NoticeNext)
+		w.advanceTime(record.NoticeNext)
 		if got := s.drainRecipients(); len(got) != 1 {
 			t.Errorf("got mail to %v, want exactly one mail", got)
 		}
@@ -131,7 +131,7 @@ func TestSenderUsesXOAUTH2AndConfiguredEHLO(t *testing.T) {
 	defer login.Close()
 	w, s := newFixture(t, nil), &fakeSMTPServer{}
 	w.startRateLimit("203.0.113.10/32")
-	w.Advance(policy.NoticeFirst)
+	w.Advance(record.NoticeFirst)
 	w.write(&decide.LeaseRequest{})
 	sender := w.newSender("n1", s, "127.0.0.1:25")
 	sender.cfg.User, sender.cfg.Password, sender.cfg.EHLO = "noc@example.net", "hush", "n1.example.net"

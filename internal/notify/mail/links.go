@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/links"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // linkHowTo is the page that shows customers how to send from their own addresses instead of a link
@@ -65,12 +66,12 @@ func linkMailData(s *policy.State, c *inventory.Customer, kind string) LinkMail 
 	if plan := s.LinkPlan(c.ID); plan.Deadline >= today {
 		m.Agreed = plan.Deadline.String()
 	}
-	all := slices.SortedStableFunc(s.Links(c.ID), func(a, b *policy.Link) int {
+	all := slices.SortedStableFunc(s.Links(c.ID), func(a, b *record.Link) int {
 		return int(min(max(int64(b.Finding.Last.Bytes)-int64(a.Finding.Last.Bytes), -1), 1))
 	})
 	for _, l := range all {
 		sends := l.Finding.Stage == links.StageSending
-		if sends == (kind == policy.LetterClean) {
+		if sends == (kind == record.LetterClean) {
 			continue
 		}
 		d := s.LinkBlock(l.Block).Due
@@ -102,7 +103,7 @@ func linkMailData(s *policy.State, c *inventory.Customer, kind string) LinkMail 
 
 // lastSendingDay returns the last day on which one of the links sent traffic, or 0 if one of them
 // may still be sending.
-func lastSendingDay(all []*policy.Link) (last links.Day) {
+func lastSendingDay(all []*record.Link) (last links.Day) {
 	for _, l := range all {
 		if l.Finding.Stage != links.StageSending {
 			continue
@@ -128,14 +129,14 @@ func (c *Config) newLinkMail(s *policy.State, l *links.Letter) *customerMail {
 		customer, out.to = &inventory.Customer{ID: inventory.CustomerID(l.Customer)}, ""
 	}
 	out.customer = customer
-	if c.Zone != nil && l.Kind != policy.LetterAttack {
+	if c.Zone != nil && l.Kind != record.LetterAttack {
 		// An email about an unmitigated attack is urgent, so it ignores quiet hours.
 		if until, quiet := customer.Mail.Quiet(l.Queued.In(c.Zone)); quiet {
 			out.due = until
 		}
 	}
 	kind := l.Kind
-	if kind == policy.LetterAttack {
+	if kind == record.LetterAttack {
 		kind += " " + l.Attack.Link.String()
 	}
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q links %q %s %s %q", c.Cluster, l.Customer, kind, l.Day, l.Address))
@@ -147,14 +148,14 @@ func (c *Config) newLinkMail(s *policy.State, l *links.Letter) *customerMail {
 // that link addresses send traffic although none does any more, or it states the opposite although
 // one does.
 func isLinkMailOutdated(s *policy.State, l *customerMail) bool {
-	if l.link.Kind == policy.LetterAttack {
+	if l.link.Kind == record.LetterAttack {
 		return false
 	}
 	sends := false
 	for link := range s.Links(l.customer.ID) {
 		sends = sends || link.Finding.Stage == links.StageSending
 	}
-	return sends == (l.link.Kind == policy.LetterClean)
+	return sends == (l.link.Kind == record.LetterClean)
 }
 
 // linkMailSamples returns sample data of each kind, for validating the templates about links.
@@ -162,12 +163,12 @@ func linkMailSamples() []LinkMail {
 	sends := Link{
 		Prefix: "198.51.100.48/31", At: "pe2 xe-0/0/8", Rate: "412Mbps", Day: "2026-12-20", Since: "2026-11-02", Opens: []string{"tcp/443", "udp/53"}, Serves: []string{"udp/4500"},
 	}
-	first := LinkMail{Customer: "University A", Kind: policy.LetterFirst, Links: []Link{sends}, Page: manual.URL(linkHowTo)}
+	first := LinkMail{Customer: "University A", Kind: record.LetterFirst, Links: []Link{sends}, Page: manual.URL(linkHowTo)}
 	due := first
 	agreed := first
 	done := first
 	due.Due, due.More = "2027-03-31", 3
-	agreed.Kind, agreed.Agreed = policy.LetterReminder, "2027-01-31"
-	done.Kind, done.Links = policy.LetterClean, []Link{{Prefix: sends.Prefix, Since: "2026-12-10"}}
+	agreed.Kind, agreed.Agreed = record.LetterReminder, "2027-01-31"
+	done.Kind, done.Links = record.LetterClean, []Link{{Prefix: sends.Prefix, Since: "2026-12-10"}}
 	return []LinkMail{first, due, agreed, done}
 }

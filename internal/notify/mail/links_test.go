@@ -11,10 +11,10 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tidegate/tidegate/internal/testing/faketime"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/links"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // newSendingLinkFixture returns a fixture whose customer sends traffic from its link address, with
@@ -140,12 +140,12 @@ func TestLinkMailIsLocalizedAndSanitized(t *testing.T) {
 	c, _ := w.State().Customer("uni-a")
 	// The fixture's link has sent 4.45 TB in a day, which is a mean of 412 Mbit/s.
 	for _, row := range []struct{ name, customer, language, kind, subject, body string }{
-		{"English", "University A", "", policy.LetterFirst, "University A sends traffic from the address of its link", "Sends:           412Mbps (mean of 2026-11-30)"},
-		{"French", "Université A", "fr", policy.LetterFirst, "Université A émet depuis l'adresse de son lien", "Débit :            412Mbps (moyenne du 2026-11-30)"},
-		{"a language without a template", "Universität Ä", "de", policy.LetterReminder, "Reminder: Universität Ä sends traffic from the address of its link", "Services on it:  udp/4500"},
-		{"markup", "<script>alert(1)</script>", "fr", policy.LetterReminder, "Rappel : <script>alert(1)</script> émet depuis l'adresse de son lien", "Connexions vers :  tcp/443"},
-		{"a header", "A\r\nBcc: all@example.net", "", policy.LetterFirst, "A Bcc: all@example.net sends traffic from the address of its link", "198.51.100.48/31 (pe2 xe-0/0/8)"},
-		{"long", strings.Repeat("é", 200), "", policy.LetterClean, "Thank you: " + strings.Repeat("é", 79) + "… no longer sends from its link", "You do not need to do anything else."},
+		{"English", "University A", "", record.LetterFirst, "University A sends traffic from the address of its link", "Sends:           412Mbps (mean of 2026-11-30)"},
+		{"French", "Université A", "fr", record.LetterFirst, "Université A émet depuis l'adresse de son lien", "Débit :            412Mbps (moyenne du 2026-11-30)"},
+		{"a language without a template", "Universität Ä", "de", record.LetterReminder, "Reminder: Universität Ä sends traffic from the address of its link", "Services on it:  udp/4500"},
+		{"markup", "<script>alert(1)</script>", "fr", record.LetterReminder, "Rappel : <script>alert(1)</script> émet depuis l'adresse de son lien", "Connexions vers :  tcp/443"},
+		{"a header", "A\r\nBcc: all@example.net", "", record.LetterFirst, "A Bcc: all@example.net sends traffic from the address of its link", "198.51.100.48/31 (pe2 xe-0/0/8)"},
+		{"long", strings.Repeat("é", 200), "", record.LetterClean, "Thank you: " + strings.Repeat("é", 79) + "… no longer sends from its link", "You do not need to do anything else."},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
@@ -177,7 +177,7 @@ func TestLinkMailUsesLowerBoundAndPastTense(t *testing.T) {
 		t.Fatal(err)
 	}
 	l, _ := w.State().Link(link)
-	body := texts.RenderLinkMail(w.State(), l.Customer, policy.LetterFirst, slog.New(slog.DiscardHandler)).Body
+	body := texts.RenderLinkMail(w.State(), l.Customer, record.LetterFirst, slog.New(slog.DiscardHandler)).Body
 	if !strings.Contains(body, "at least 20kbps") || !strings.Contains(body, "its link on "+day.String()) || strings.Contains(body, "sends") {
 		t.Errorf("body:\n%s\nwant it to contain \"at least 20kbps\" and \"its link on %s\", but not \"sends\"", body, day)
 	}

@@ -26,6 +26,7 @@ import (
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -104,12 +105,12 @@ type Deps struct {
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 	// Unreached returns the mitigations whose rules no router receives, each with the reason. If it
 	// is nil, all rules are assumed to be received.
-	Unreached func(context.Context, *policy.State, []*policy.Mitigation) map[policy.MitigationID]incident.Unreached
+	Unreached func(context.Context, *policy.State, []*record.Mitigation) map[record.MitigationID]incident.Unreached
 	// Attacks provides the reported attacks. If it is nil, attacks on links are not recorded.
 	Attacks Attacks
 	// IncidentOf returns the incident of a mitigation, or nil. If IncidentOf is nil, emails are not
 	// threaded.
-	IncidentOf func(*policy.Mitigation) *pb.Incident
+	IncidentOf func(*record.Mitigation) *pb.Incident
 }
 
 // Sender emails customers while this node is the leader. Create one with New.
@@ -132,7 +133,7 @@ type Sender struct {
 	mu sync.Mutex // guards the fields below
 	// unreached is true for the mitigations with pending notices whose rules were seen to reach no
 	// router.
-	unreached map[policy.MitigationID]bool
+	unreached map[record.MitigationID]bool
 	failures  map[contact]failure
 }
 
@@ -227,7 +228,7 @@ func (s *Sender) processDueMails(ctx context.Context) bool {
 // send now. Emails that must wait, for example because of a backoff, are in neither result.
 func (s *Sender) partitionDueMails(st *policy.State) (ended []mailOutcome, open []*customerMail) {
 	waits, now := make(map[string]backoff), time.Now()
-	dropped := make(map[policy.NoticeKey]bool)
+	dropped := make(map[record.NoticeKey]bool)
 	for _, l := range s.cfg.dueMails(st) {
 		old, p := st.At().Sub(l.due), s.mailBackoffs[l.id]
 		if p.length > 0 {
@@ -239,13 +240,13 @@ func (s *Sender) partitionDueMails(st *policy.State) (ended []mailOutcome, open 
 		case l.link != nil && isLinkMailOutdated(st, l):
 			ended = append(ended, l.failedOutcome("the email was outdated when it became due"))
 		case l.to == "":
-			ended = append(ended, mailOutcome{Mailed: policy.Mailed{Notices: l.noticeKeys()}})
+			ended = append(ended, mailOutcome{Mailed: record.Mailed{Notices: l.noticeKeys()}})
 		case s.cfg.Server == "" && l.link != nil:
 			if old > l.maxWaitForServer() {
 				ended = append(ended, l.failedOutcome("the leader has no mail server"))
 			}
 		case s.cfg.Server == "":
-			keys := slices.DeleteFunc(l.noticeKeys(), func(k policy.NoticeKey) bool { return dropped[k] })
+			keys := slices.DeleteFunc(l.noticeKeys(), func(k record.NoticeKey) bool { return dropped[k] })
 			if old <= l.maxWaitForServer() || len(keys) == 0 {
 				continue
 			}
@@ -253,7 +254,7 @@ func (s *Sender) partitionDueMails(st *policy.State) (ended []mailOutcome, open 
 				dropped[k] = true
 			}
 			// An outcome without an address applies to all recipients.
-			ended = append(ended, mailOutcome{Mailed: policy.Mailed{Notices: keys}})
+			ended = append(ended, mailOutcome{Mailed: record.Mailed{Notices: keys}})
 		case old > giveUpAfter:
 			ended = append(ended, l.failedOutcome("delivery abandoned after a day"+s.lastErrorSuffix(p)))
 		case !p.until.After(now) && !s.serverBackoff.until.After(now):
@@ -308,7 +309,7 @@ func (s *Sender) recordOutcomes(ctx context.Context) bool {
 func (s *Sender) writeToLog(ctx context.Context, req *decide.MailedRequest) bool {
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
-	_, err := s.deps.Cluster.Write(ctx, controller.Command{By: policy.Principal("member/" + s.cfg.Node), Reason: format.AuditMailed, Request: req})
+	_, err := s.deps.Cluster.Write(ctx, controller.Command{By: record.Principal("member/" + s.cfg.Node), Reason: format.AuditMailed, Request: req})
 	if err != nil {
 		s.deps.Logger.Debug("cannot record email status in the raft log; will retry", "error", err)
 	}

@@ -30,6 +30,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -47,7 +48,7 @@ type fixture struct {
 }
 
 // newFixture returns a fixture whose clock is at 12:00 UTC. If change is not nil, it modifies the
-// customer. The first mail about a mitigation is due after two minutes (policy.NoticeFirst). The
+// customer. The first mail about a mitigation is due after two minutes (record.NoticeFirst). The
 // time of the state advances only with a log entry, so tests write a LeaseRequest after Advance.
 func newFixture(t *testing.T, change func(*inventory.Customer)) *fixture {
 	t.Helper()
@@ -67,7 +68,7 @@ func newFixture(t *testing.T, change func(*inventory.Customer)) *fixture {
 func (w *fixture) write(r decide.Request) {
 	w.t.Helper()
 	out, err := w.Node("n1").Write(w.t.Context(), controller.Command{By: "operator/ann", Reason: "asked by the school", Request: r})
-	if err != nil || out.Decision.Verdict.Kind == policy.Refused {
+	if err != nil || out.Decision.Verdict.Kind == record.Refused {
 		w.t.Fatalf("Write(%T) = %+v, %v; want an accepted request", r, out.Decision, err)
 	}
 }
@@ -102,7 +103,7 @@ func (w *fixture) mailHistory() []string {
 	}
 	var out []string
 	for _, ev := range m.History {
-		if ev.What == policy.EventTold || ev.What == policy.EventNotTold {
+		if ev.What == record.EventTold || ev.What == record.EventNotTold {
 			out = append(out, string(ev.What)+" "+ev.Text)
 		}
 	}
@@ -234,8 +235,8 @@ func (w *fixture) newSender(node string, s *fakeSMTPServer, address string) *Sen
 		Deps{Cluster: w.Node(node), Resolver: fakeResolver{}, Logger: slog.New(slog.DiscardHandler), Dial: s.dial, Unreached: w.unreached})
 }
 
-func (w *fixture) unreached(_ context.Context, _ *policy.State, ms []*policy.Mitigation) map[policy.MitigationID]incident.Unreached {
-	out := make(map[policy.MitigationID]incident.Unreached)
+func (w *fixture) unreached(_ context.Context, _ *policy.State, ms []*record.Mitigation) map[record.MitigationID]incident.Unreached {
+	out := make(map[record.MitigationID]incident.Unreached)
 	for _, m := range ms {
 		if w.routersDown.Load() {
 			out[m.ID] = incident.Unreached{Why: "no router has a session"}
@@ -375,13 +376,13 @@ func TestSenderDeliversAndRecordsOutcomes(t *testing.T) {
 			w.advanceTime(2 * time.Minute)
 			w.write(&decide.WithdrawRequest{ID: 1})
 			w.advanceTime(maxCheckInterval)
-			w.advanceTime(policy.NoticeNext)
+			w.advanceTime(record.NoticeNext)
 		}, nil, []string{never("begun", noc), never("begun", it), never("over", noc), never("over", it)}},
 		{"the routers go down after the first mail", local, func(w *fixture, _ *fakeSMTPServer) {
 			w.advanceTime(2 * time.Minute)
 			w.routersDown.Store(true)
 			w.write(&decide.WithdrawRequest{ID: 1})
-			w.advanceTime(policy.NoticeNext)
+			w.advanceTime(record.NoticeNext)
 		}, []string{noc, it, noc, it}, []string{took(noc), took(it), strings.Replace(took(noc), "begun", "over", 1), strings.Replace(took(it), "begun", "over", 1)}},
 		{"no mail server", "", func(w *fixture, _ *fakeSMTPServer) {
 			w.advanceTime(2 * time.Minute)
@@ -434,7 +435,7 @@ func TestNewLeaderMailsOnlyIfRulesReachedRouter(t *testing.T) {
 		w.newSender("n1", s, "127.0.0.1:25").recordRuleDelivery(t.Context())
 		w.write(&decide.WithdrawRequest{ID: 1})
 		w.routersDown.Store(false)
-		w.Advance(policy.NoticeNext)
+		w.Advance(record.NoticeNext)
 		w.write(&decide.LeaseRequest{})
 		// A new Sender has no local state.
 		w.newSender("n1", s, "127.0.0.1:25").processDueMails(t.Context())
@@ -574,11 +575,11 @@ func TestMailReportsEndOnlyAfterLastMitigationEnds(t *testing.T) {
 	w.startRateLimit("203.0.113.10/32")
 	w.startRateLimit("203.0.113.99/32")
 	for _, row := range []struct {
-		ends policy.MitigationID
+		ends record.MitigationID
 		over bool
 	}{{1, false}, {2, true}} {
 		w.write(&decide.WithdrawRequest{ID: row.ends})
-		w.Advance(policy.NoticeNext)
+		w.Advance(record.NoticeNext)
 		w.write(&decide.LeaseRequest{})
 		letters := w.newSender("n1", &fakeSMTPServer{}, "").cfg.dueMails(w.State())
 		if len(letters) == 0 {
@@ -601,10 +602,10 @@ func TestMailsAboutOneIncidentShareThread(t *testing.T) {
 	s := &fakeSMTPServer{}
 	// deliver sends the due mails with a new Sender, which attributes them to the given incident.
 	deliver := func(id string) {
-		w.Advance(policy.NoticeNext)
+		w.Advance(record.NoticeNext)
 		w.write(&decide.LeaseRequest{})
 		sender := w.newSender("n1", s, "127.0.0.1:25")
-		sender.deps.IncidentOf = func(*policy.Mitigation) *pb.Incident {
+		sender.deps.IncidentOf = func(*record.Mitigation) *pb.Incident {
 			return &pb.Incident{Id: id, Mitigations: []string{"M1"}, Vectors: []string{"ntp_amplification", "syn_flood"}}
 		}
 		sender.processDueMails(t.Context())

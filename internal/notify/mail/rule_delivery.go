@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // watchRuleDelivery calls recordRuleDelivery after each state change, and every second while the
@@ -29,49 +30,49 @@ func (s *Sender) watchRuleDelivery(ctx context.Context) {
 // whether some of them have reached no router yet.
 func (s *Sender) recordRuleDelivery(ctx context.Context) bool {
 	st := s.deps.Cluster.State()
-	open, missing := make(map[*policy.Mitigation]policy.NoticeKey), make(map[policy.MitigationID]bool)
+	open, missing := make(map[*record.Mitigation]record.NoticeKey), make(map[record.MitigationID]bool)
 	for w := range st.Notices() {
 		switch m := w.Mitigation; {
-		case m.Announced() && !m.Has(policy.EventReached):
+		case m.Announced() && !m.Has(record.EventReached):
 			open[m] = w.Key()
 		case s.endedBeforeRuleDelivery(m):
 			missing[m.ID] = true
 		}
 	}
 	unreached := s.deps.Unreached(ctx, st, slices.Collect(maps.Keys(open)))
-	var yes, no []policy.NoticeKey
+	var yes, no []record.NoticeKey
 	for m, k := range open {
 		missing[m.ID] = unreached[m.ID].Why != ""
 		if !missing[m.ID] {
 			yes = append(yes, k)
-		} else if !m.Has(policy.EventUnreached) {
+		} else if !m.Has(record.EventUnreached) {
 			no = append(no, k)
 		}
 	}
 	s.mu.Lock()
 	s.unreached = missing
 	s.mu.Unlock()
-	note := func(keys []policy.NoticeKey, what policy.EventKind, text string) {
+	note := func(keys []record.NoticeKey, what record.EventKind, text string) {
 		for some := range slices.Chunk(keys, maxNotices) {
 			if ctx.Err() == nil {
-				s.writeToLog(ctx, &decide.MailedRequest{Mails: []policy.Mailed{{Notices: some, What: what, Text: text}}})
+				s.writeToLog(ctx, &decide.MailedRequest{Mails: []record.Mailed{{Notices: some, What: what, Text: text}}})
 			}
 		}
 	}
-	note(yes, policy.EventReached, "a router receives the rules")
-	note(no, policy.EventUnreached, "no router receives the rules yet")
+	note(yes, record.EventReached, "a router receives the rules")
+	note(no, record.EventUnreached, "no router receives the rules yet")
 	return len(yes) < len(open)
 }
 
 // endedBeforeRuleDelivery reports whether m is known to have ended before any router received its rules.
 // It returns false if m ended before its delivery was checked, so that the customer is notified.
-func (s *Sender) endedBeforeRuleDelivery(m *policy.Mitigation) bool {
+func (s *Sender) endedBeforeRuleDelivery(m *record.Mitigation) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if m.Phase != policy.Over || m.Has(policy.EventReached) || m.Has(policy.EventTold) {
+	if m.Phase != record.Over || m.Has(record.EventReached) || m.Has(record.EventTold) {
 		return false
 	}
-	return s.unreached[m.ID] || m.Has(policy.EventUnreached)
+	return s.unreached[m.ID] || m.Has(record.EventUnreached)
 }
 
 // filterSendable removes from the emails the notices about mitigations whose rules no router
@@ -82,7 +83,7 @@ func (s *Sender) filterSendable(ctx context.Context, st *policy.State, letters [
 	if s.deps.Unreached == nil || len(letters) == 0 {
 		return letters
 	}
-	announced := make(map[policy.MitigationID]*policy.Mitigation)
+	announced := make(map[record.MitigationID]*record.Mitigation)
 	for _, l := range letters {
 		for _, w := range l.notices {
 			if w.Mitigation.Announced() {
@@ -107,7 +108,7 @@ func (s *Sender) filterSendable(ctx context.Context, st *policy.State, letters [
 				why = unreached[m.ID].Why
 			case s.endedBeforeRuleDelivery(m):
 				never.notices = append(never.notices, w)
-			case m.Phase == policy.Over:
+			case m.Phase == record.Over:
 				now.notices = append(now.notices, ended.claimNotices(m, l.to)...)
 			default:
 				now.notices = append(now.notices, w)
@@ -128,20 +129,20 @@ func (s *Sender) filterSendable(ctx context.Context, st *policy.State, letters [
 
 // endedMitigationRecipients maps each ended mitigation to the addresses that already get an email
 // about it.
-type endedMitigationRecipients map[policy.MitigationID][]string
+type endedMitigationRecipients map[record.MitigationID][]string
 
 // claimNotices returns all unsent notices of an ended mitigation for an address, whether or not
 // they are due. Later calls for the same mitigation and address return nil: an email describes the
 // current state, so a second one would repeat it.
-func (c endedMitigationRecipients) claimNotices(m *policy.Mitigation, to string) []*policy.Waiting {
+func (c endedMitigationRecipients) claimNotices(m *record.Mitigation, to string) []*record.Waiting {
 	if slices.Contains(c[m.ID], to) {
 		return nil
 	}
 	c[m.ID] = append(c[m.ID], to)
-	var out []*policy.Waiting
+	var out []*record.Waiting
 	for _, n := range m.Notices {
 		if !slices.Contains(n.Told, to) {
-			out = append(out, &policy.Waiting{Notice: n, Mitigation: m})
+			out = append(out, &record.Waiting{Notice: n, Mitigation: m})
 		}
 	}
 	return out

@@ -23,6 +23,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -258,7 +259,7 @@ func (t *templates) render(language string, m any, log *slog.Logger) Text {
 
 // renderMail renders the subject and body of l with the templates for its kind.
 func (t *Texts) renderMail(s *policy.State, l *customerMail, zone *time.Location, log *slog.Logger) Text {
-	if l.link != nil && l.link.Kind == policy.LetterAttack {
+	if l.link != nil && l.link.Kind == record.LetterAttack {
 		return t.linkAttack.render(l.customer.Mail.Language, linkAttackMailData(s, l, zone), log)
 	}
 	if l.link != nil {
@@ -296,7 +297,7 @@ func mitigationMailSamples() []Mail {
 	}
 	over := a
 	over.Ended = "2026-12-01 04:10 UTC"
-	over.End = string(policy.EndAttackOver)
+	over.End = string(record.EndAttackOver)
 	over.Why = "the attack was over"
 	out := []Mail{{Attacks: []Attack{a}}, {Attacks: []Attack{over}, Over: true, AttackOver: true}}
 	for _, action := range []string{"discard", "redirect", "mark", "rtbh", "rate"} {
@@ -306,7 +307,7 @@ func mitigationMailSamples() []Mail {
 		a.Vector = ""
 		a.More = 3
 		withdrawn.Action = action
-		withdrawn.End = string(policy.EndWithdrawn)
+		withdrawn.End = string(record.EndWithdrawn)
 		withdrawn.Why = "it was withdrawn"
 		out = append(out, Mail{Attacks: []Attack{a, withdrawn}, More: 2, CutOff: a.CutOff}, Mail{Attacks: []Attack{withdrawn}, Over: true})
 	}
@@ -350,7 +351,7 @@ func formatTime(t time.Time, zone *time.Location) string {
 // mitigations. Mitigations that were superseded are omitted, unless the email has no others.
 func mitigationMailData(l *customerMail, zone *time.Location) Mail {
 	var all, current []report.Source
-	ofID := make(map[string]*policy.Mitigation)
+	ofID := make(map[string]*record.Mitigation)
 	for _, w := range l.notices {
 		m := w.Mitigation
 		id := fmt.Sprintf("M%d", m.ID)
@@ -359,7 +360,7 @@ func mitigationMailData(l *customerMail, zone *time.Location) Mail {
 		}
 		ofID[id] = m
 		all = append(all, reportSource(id, m))
-		if m.End != policy.EndSuperseded {
+		if m.End != record.EndSuperseded {
 			current = append(current, reportSource(id, m))
 		}
 	}
@@ -400,7 +401,7 @@ func mitigationMailData(l *customerMail, zone *time.Location) Mail {
 			a.Targets, a.More = a.Targets[:maxTargets], len(a.Targets)-maxTargets
 		}
 		out.Over = out.Over && a.Ended != ""
-		out.AttackOver = out.AttackOver && m.End == policy.EndAttackOver
+		out.AttackOver = out.AttackOver && m.End == record.EndAttackOver
 		out.CutOff = out.CutOff || a.CutOff && a.Ended == ""
 		out.Attacks = append(out.Attacks, a)
 	}
@@ -431,7 +432,7 @@ func (m *Mail) addStatus(in *pb.Incident, zone *time.Location) {
 
 // reportSource converts a mitigation into the input for the customer's version of a report. It
 // copies only the fields that an email needs.
-func reportSource(id string, m *policy.Mitigation) report.Source {
+func reportSource(id string, m *record.Mitigation) report.Source {
 	out := &pb.Mitigation{Id: id, Customer: string(m.Customer), Vector: string(m.Vector), Created: timestamppb.New(m.Created), Phase: "active", End: string(m.End)}
 	out.Action = &pb.Action{Upstream: m.Action.Upstreams, Diversion: &pb.Action_Divert{Divert: m.Action.Divert}}
 	out.Policy = m.Policy
@@ -445,7 +446,7 @@ func reportSource(id string, m *policy.Mitigation) report.Source {
 		// The customer learns only that there is a cause, not its details.
 		out.Causes = []*pb.Cause{{}}
 	}
-	if m.Phase == policy.Over {
+	if m.Phase == record.Over {
 		out.Phase, out.EndedAt = "over", timestamppb.New(m.EndedAt)
 	}
 	for _, p := range m.Targets {
@@ -460,7 +461,7 @@ func reportSource(id string, m *policy.Mitigation) report.Source {
 	for _, ev := range m.History {
 		out.History = append(out.History, &pb.Event{At: timestamppb.New(ev.At), What: string(ev.What)})
 	}
-	if len(m.History) == 0 || m.History[0].What != policy.EventAsked {
+	if len(m.History) == 0 || m.History[0].What != record.EventAsked {
 		out.History = append([]*pb.Event{{At: out.GetCreated(), What: "started"}}, out.GetHistory()...)
 	}
 	return report.Source{Mitigation: out}

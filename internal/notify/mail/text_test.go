@@ -15,6 +15,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestRenderMailSanitizesNameAndHidesInternals checks that a mail describes the mitigation without
@@ -140,8 +141,8 @@ func TestUpstreamBlackholeMailNamesProvider(t *testing.T) {
 	} {
 		w := newFixture(t, func(c *inventory.Customer) { c.Mail.Language = language })
 		p, now := netip.MustParsePrefix("203.0.113.10/32"), w.State().At()
-		if err := w.Put(&policy.PutMitigation{Mitigation: &policy.Mitigation{
-			ID: 1, Origin: policy.FromOperator, Phase: policy.Active, Customer: "uni-a", Targets: []netip.Prefix{p}, Cut: policy.Cut{Pieces: []netip.Prefix{p}},
+		if err := w.Put(&policy.PutMitigation{Mitigation: &record.Mitigation{
+			ID: 1, Origin: record.FromOperator, Phase: record.Active, Customer: "uni-a", Targets: []netip.Prefix{p}, Cut: record.Cut{Pieces: []netip.Prefix{p}},
 			Rules:  []flowspec.Rule{{Match: flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Destination(p)}}}},
 			Action: attack.AskUpstream("transit-a"), Vector: "udp_flood", Created: now, Lifetime: time.Hour, Expires: now.Add(time.Hour),
 		}}); err != nil {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/profile"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // This file measures how many rules a router accepts, and how long a rule may be.
@@ -41,7 +41,7 @@ func (r *run) measureRuleCount(ctx context.Context, t *trial) error {
 		if err := r.measureAlone(ctx, half, t.Outcome); err != nil {
 			return err
 		}
-		if half.Outcome == policy.CheckExact {
+		if half.Outcome == record.CheckExact {
 			t.workingRuleCount = len(half.Rules)
 			t.Detail += fmt.Sprintf(" with %d rules; %s", len(t.Rules), half.Detail)
 		}
@@ -50,7 +50,7 @@ func (r *run) measureRuleCount(ctx context.Context, t *trial) error {
 		}
 		*t = *half
 	}
-	if t.Outcome == policy.CheckTooLittle {
+	if t.Outcome == record.CheckTooLittle {
 		t.workingRuleCount = t.enforced
 	}
 	return nil
@@ -123,7 +123,7 @@ func (r *run) addSimplerRules(s testAddresses, p *profile.Profile) error {
 			return err
 		}
 		covers := func(t *trial) bool {
-			worked := t.Outcome == policy.CheckExact && t.Octets() >= simpler.Octets()
+			worked := t.Outcome == record.CheckExact && t.Octets() >= simpler.Octets()
 			planned := t.check.kind == sizeKind && t.Octets() == simpler.Octets() && p.Permits(t.Rules)
 			return t.addrs == s && (worked || planned)
 		}

@@ -7,7 +7,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/profile"
 	"github.com/tidegate/tidegate/internal/router/qualify/probe"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // checkKind selects the method by which a check is measured.
@@ -47,7 +47,7 @@ type check struct {
 	feature profile.Feature
 	// caveat is an incorrect outcome that is reported, but does not make the profile exclude the
 	// feature. The field caveatReason describes its effect on traffic.
-	caveat       policy.CheckOutcome
+	caveat       record.CheckOutcome
 	caveatReason string
 }
 
@@ -60,7 +60,7 @@ func (c check) withProbes(probes func(flowspec.Packet) []flowspec.Packet) check 
 	return c
 }
 
-func (c check) withCaveat(outcome policy.CheckOutcome, why string) check {
+func (c check) withCaveat(outcome record.CheckOutcome, why string) check {
 	c.caveat = outcome
 	c.caveatReason = why
 	return c
@@ -101,7 +101,7 @@ func protocolChecks() []check {
 		newCheck("protocol range", "protocol:range", "dst $A proto >=18", "dst $B proto 7-47").withProbes(otherProtocols),
 		newCheck("protocol list of ranges", "protocol:list", "proto <=5|7-16|>=18").withProbes(otherProtocols),
 		newCheck("protocol of fragments", "protocol", "proto udp").withProbes(fragments).
-			withCaveat(policy.CheckTooLittle, "some fragments of an attack will pass"),
+			withCaveat(record.CheckTooLittle, "some fragments of an attack will pass"),
 		newCheck("protocol range on fragments", "protocol:range", "proto >=18").withProbes(udpFragments),
 	}
 }
@@ -151,14 +151,14 @@ func portChecks() []check {
 		all = append(all,
 			newCheck(port.name+" of TCP", feature, "proto tcp "+port.word+" 26112"),
 			newCheck(port.name+" on fragments", feature, udp+" 26112").withProbes(fragments).
-				withCaveat(policy.CheckTooLittle, "the first fragments of an attack will pass"),
+				withCaveat(record.CheckTooLittle, "the first fragments of an attack will pass"),
 			newCheck(port.name+" range on fragments", feature.Range(), udp+" >=1024").withProbes(laterFragments),
 		)
 	}
 	return append(all,
 		newCheck("port 0 on fragments", profile.PortZero, "proto udp sport 0").withProbes(lookalikeFragments),
 		newCheck("port in a fragment's data", "source-port", "proto udp sport 26112").withProbes(lookalikeFragments).
-			withCaveat(policy.CheckTooMuch, "with random data, a rule for one port hits 1 in 65,536 non-initial fragments"),
+			withCaveat(record.CheckTooMuch, "with random data, a rule for one port hits 1 in 65,536 non-initial fragments"),
 	)
 }
 

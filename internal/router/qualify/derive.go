@@ -5,7 +5,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/profile"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // Restrict extends the restrictions of the router's current profile (the argument have) until the
@@ -42,7 +42,7 @@ func (r *Result) Restrict(current *profile.Profile, have profile.Restrictions) (
 // rule.
 func (r *Result) longestEnforcedBelow(below int) (longest int) {
 	for _, t := range r.trials {
-		if t.Outcome == policy.CheckExact && t.Octets() < below {
+		if t.Outcome == record.CheckExact && t.Octets() < below {
 			longest = max(longest, t.Octets())
 		}
 	}

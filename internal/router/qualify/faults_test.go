@@ -9,7 +9,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/profile"
 	"github.com/tidegate/tidegate/internal/router/qualify"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 func changing(change func(flowspec.Rule) flowspec.Rule) ruleInterpreter {
@@ -69,22 +69,22 @@ var plausibleMisreadings = []misreading{
 			}
 			return r
 		}),
-		check: "TCP flag", outcome: policy.CheckTooMuch, want: without("tcp-flags"),
+		check: "TCP flag", outcome: record.CheckTooMuch, want: without("tcp-flags"),
 	},
 	{
 		name:  "a full table takes no further rule",
 		reads: skipping(func(r flowspec.Rule, all []flowspec.Rule) bool { return slices.IndexFunc(all, r.Equal) >= 40 }),
-		check: "many rules at once", outcome: policy.CheckStopsUpdates, want: profile.Restrictions{MaxRules: 25},
+		check: "many rules at once", outcome: record.CheckStopsUpdates, want: profile.Restrictions{MaxRules: 25},
 	},
 	{
 		name:  "a full table evicts rules",
 		reads: skipping(func(r flowspec.Rule, all []flowspec.Rule) bool { return slices.IndexFunc(all, r.Equal) < len(all)-40 }),
 		// The marker rule uses one of the 40 slots.
-		check: "many rules at once", outcome: policy.CheckTooLittle, want: profile.Restrictions{MaxRules: 39},
+		check: "many rules at once", outcome: record.CheckTooLittle, want: profile.Restrictions{MaxRules: 39},
 	},
 	{
 		name: "a full table resets the session", resets: func(_ flowspec.Rule, all []flowspec.Rule) bool { return len(all) > 40 },
-		check: "many rules at once", outcome: policy.CheckResets, want: profile.Restrictions{MaxRules: 25},
+		check: "many rules at once", outcome: record.CheckResets, want: profile.Restrictions{MaxRules: 25},
 	},
 	{
 		name: "only a packet limit shields a discard",
@@ -94,23 +94,23 @@ var plausibleMisreadings = []misreading{
 			}
 			return r.Actions[0].Discards() && slices.ContainsFunc(all, shields)
 		}),
-		check: "discard in a packet-limited prefix", outcome: policy.CheckTooLittle, want: without(profile.Overlaps),
+		check: "discard in a packet-limited prefix", outcome: record.CheckTooLittle, want: without(profile.Overlaps),
 	},
 	{
 		name: "rules act in order of arrival", receives: byArrival,
 		reads: skipping(func(r flowspec.Rule, all []flowspec.Rule) bool {
 			return slices.ContainsFunc(all[:slices.IndexFunc(all, r.Equal)], func(o flowspec.Rule) bool { return r.Match.Inside(o.Match) })
 		}),
-		check: "discard before and after a limit", outcome: policy.CheckTooLittle, want: without(profile.Overlaps),
+		check: "discard before and after a limit", outcome: record.CheckTooLittle, want: without(profile.Overlaps),
 	},
 	{
 		name:  "markings ignored",
 		reads: skipping(func(r flowspec.Rule, _ []flowspec.Rule) bool { return r.Actions[0].Type == flowspec.TrafficMarking }),
-		check: "DSCP marking", outcome: policy.CheckTooLittle, want: without("mark"),
+		check: "DSCP marking", outcome: record.CheckTooLittle, want: without("mark"),
 	},
 	{
 		name: "a new action is ignored", receives: keepingActions,
-		check: "limit replaced by discard, and back", outcome: policy.CheckTooMuch, want: without("rate-bytes", "rate-packets", "mark"),
+		check: "limit replaced by discard, and back", outcome: record.CheckTooMuch, want: without("rate-bytes", "rate-packets", "mark"),
 	},
 	{
 		name: "a long rule loses its last component",
@@ -120,19 +120,19 @@ var plausibleMisreadings = []misreading{
 			}
 			return r
 		}),
-		check: "rule of 64 octets", outcome: policy.CheckTooMuch, want: profile.Restrictions{MaxRuleOctets: 63},
+		check: "rule of 64 octets", outcome: record.CheckTooMuch, want: profile.Restrictions{MaxRuleOctets: 63},
 	},
 	{
 		name: "a source network is widened to whole octets", reads: sourceLength(func(bits int) int { return bits / 8 * 8 }),
-		check: "source network", outcome: policy.CheckTooMuch, want: without("source"),
+		check: "source network", outcome: record.CheckTooMuch, want: without("source"),
 	},
 	{
 		name: "flags match later fragments", reads: matchingLaterFragments(flowspec.TCPFlags),
-		check: "TCP reset flag", outcome: policy.CheckTooMuch, want: without("tcp-flags"),
+		check: "TCP reset flag", outcome: record.CheckTooMuch, want: without("tcp-flags"),
 	},
 	{
 		name: "the ICMP type matches later fragments", reads: matchingLaterFragments(flowspec.ICMPType),
-		check: "ICMP type", outcome: policy.CheckTooMuch, want: without("icmp-type"),
+		check: "ICMP type", outcome: record.CheckTooMuch, want: without("icmp-type"),
 	},
 }
 
@@ -145,7 +145,7 @@ func TestLengthLimitIsFoundIfProfileForbidsLists(t *testing.T) {
 	// The router resets the session on a rule of more than 63 octets, or ignores such a rule.
 	for _, m := range []misreading{{name: "reset", resets: isLong}, {name: "ignored", reads: skipping(isLong)}} {
 		result := simulate(t, &fakeRouter{misreading: m, have: have}, &simulatedPath{})
-		fails := slices.ContainsFunc(result.Checks(), func(c policy.CheckResult) bool { return c.TooLong && c.Outcome.Differs() && c.PermittedBy(current) })
+		fails := slices.ContainsFunc(result.Checks(), func(c record.CheckResult) bool { return c.TooLong && c.Outcome.Differs() && c.PermittedBy(current) })
 		got, _ := result.Restrict(current, have)
 		if !fails || got.MaxRuleOctets != 55 {
 			t.Errorf("%s: a permitted rule failed as too long = %t, MaxRuleOctets = %d; want true, 55", m.name, fails, got.MaxRuleOctets)
@@ -188,12 +188,12 @@ func TestSessionResetInOneFamilyDoesNotAffectOtherFamily(t *testing.T) {
 		for _, c := range simulate(t, &fakeRouter{misreading: m, idle: time.Minute}, &simulatedPath{}).Checks() {
 			// In the broken family, the basic check "destination" reports the reset, and no other
 			// check is measured.
-			want := policy.CheckNotMeasured
+			want := record.CheckNotMeasured
 			switch {
 			case c.Family != broken:
-				want = policy.CheckExact
+				want = record.CheckExact
 			case c.Name == "destination":
-				want = policy.CheckResets
+				want = record.CheckResets
 			}
 			if c.Outcome != want {
 				t.Errorf("router resets on %s rules: %s check %q = %s, want %s; detail: %s", broken, c.Family, c.Name, c.Outcome, want, c.Detail)
@@ -216,7 +216,7 @@ func TestSourceChecksAvoidProtectedSpaceNearSender(t *testing.T) {
 		return nil
 	}
 	// This router reads every source network as a /1. The router misreadings[0] is correct.
-	ignored := misreading{reads: sourceLength(func(int) int { return 1 }), check: "source network", outcome: policy.CheckTooMuch, want: without("source")}
+	ignored := misreading{reads: sourceLength(func(int) int { return 1 }), check: "source network", outcome: record.CheckTooMuch, want: without("source")}
 	for _, m := range []misreading{misreadings[0], ignored} {
 		m.verify(t, simulate(t, &fakeRouter{misreading: m, refuses: refuses}, &simulatedPath{}))
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/lib/sleep"
 	"github.com/tidegate/tidegate/internal/router/qualify/probe"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // A router does not signal when it has installed a rule, and a rule that it misinterprets may have
@@ -38,7 +38,7 @@ const (
 	// after an error, and Junos about as long.
 	recoveryTimeout = 2 * time.Minute
 	// renewInterval is how often the test rules are announced again, so that they do not expire.
-	renewInterval = policy.TestRuleLifetime / 6
+	renewInterval = record.TestRuleLifetime / 6
 	// sessionPollInterval is how often the state of the nodes' BGP sessions is queried during a
 	// wait.
 	sessionPollInterval = 500 * time.Millisecond
@@ -221,7 +221,7 @@ func (r *run) announceWithMovedMarkerRule(ctx context.Context, s testAddresses, 
 	if err := r.verifyUninterrupted(ctx); err != nil {
 		return err
 	}
-	return &disruption{checkResult: checkResult{policy.CheckStopsUpdates, fmt.Sprintf("a plain discard rule had no effect within %s",
+	return &disruption{checkResult: checkResult{record.CheckStopsUpdates, fmt.Sprintf("a plain discard rule had no effect within %s",
 		timeout.Round(time.Second))}}
 }
 
@@ -247,7 +247,7 @@ func (r *run) checkSessions(ctx context.Context) error {
 	for node, session := range now {
 		wasUp := !before[node].Since.IsZero()
 		if wasUp && !session.Unknown && session.Since.Sub(before[node].Since).Abs() > clockJitter {
-			return &disruption{checkResult: checkResult{policy.CheckResets, "the BGP session ended"}}
+			return &disruption{checkResult: checkResult{record.CheckResets, "the BGP session ended"}}
 		}
 	}
 	if !now.anyUp() {

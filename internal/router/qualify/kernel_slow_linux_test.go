@@ -14,7 +14,7 @@ import (
 	"github.com/tidegate/tidegate/integration/routers"
 	"github.com/tidegate/tidegate/internal/lab/netns"
 	"github.com/tidegate/tidegate/internal/router/enforcer"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestRunDetectsMisreadingsWithRealPackets simulates each known router fault (see misreadings) by
@@ -81,13 +81,13 @@ func TestRunDetectsGROAndReassemblyFaults(t *testing.T) {
 	}}
 	result, err := planted.qualify(t.Context(), sender)
 	must(t, err)
-	differences := map[string]policy.CheckOutcome{
-		"length of consecutive segments":       policy.CheckTooLittle,
-		"packet limit on consecutive segments": policy.CheckTooLittle,
-		"bystander of a fragmented flood":      policy.CheckTooMuch,
+	differences := map[string]record.CheckOutcome{
+		"length of consecutive segments":       record.CheckTooLittle,
+		"packet limit on consecutive segments": record.CheckTooLittle,
+		"bystander of a fragmented flood":      record.CheckTooMuch,
 	}
 	for _, c := range result.Checks() {
-		if want := cmp.Or(differences[c.Name], policy.CheckExact); c.Outcome != want {
+		if want := cmp.Or(differences[c.Name], record.CheckExact); c.Outcome != want {
 			t.Errorf("%s check %q = %s, want %s; detail: %s", c.Family, c.Name, c.Outcome, want, c.Detail)
 		}
 	}
@@ -117,7 +117,7 @@ func TestRunAdvisesUntrackingTestPrefixes(t *testing.T) {
 	for _, c := range result.Checks() {
 		if strings.Contains(c.Detail, "under untracked") {
 			advised = true
-		} else if c.Outcome != policy.CheckExact {
+		} else if c.Outcome != record.CheckExact {
 			t.Errorf("%s check %q = %s with detail %q, want an exact result or advice about untracked", c.Family, c.Name, c.Outcome, c.Detail)
 		}
 	}

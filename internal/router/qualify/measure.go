@@ -10,7 +10,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/lib/sleep"
 	"github.com/tidegate/tidegate/internal/router/qualify/probe"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 const (
@@ -42,14 +42,14 @@ func (r *run) measureTrial(ctx context.Context, t *trial) (checkResult, error) {
 	for range maxAttempts {
 		began := time.Now()
 		v, err := r.measureMatch(ctx, t)
-		if err == nil && v.outcome == policy.CheckExact && t.check.kind == limitKind {
+		if err == nil && v.outcome == record.CheckExact && t.check.kind == limitKind {
 			v, err = r.measureRateLimit(ctx, t)
 		}
-		if err == nil && v.outcome == policy.CheckExact && t.check.kind == floodKind {
+		if err == nil && v.outcome == record.CheckExact && t.check.kind == floodKind {
 			// The flood is sent only once, because its effect persists.
 			return r.measureFlood(ctx, t)
 		}
-		if v.outcome == policy.CheckExact && t.check.kind == countKind {
+		if v.outcome == record.CheckExact && t.check.kind == countKind {
 			v.detail = fmt.Sprintf("%d rules took effect within %s", len(t.Rules), began.Sub(r.requestedAt).Round(10*time.Millisecond))
 		}
 		confirmed := v == last
@@ -58,7 +58,7 @@ func (r *run) measureTrial(ctx context.Context, t *trial) (checkResult, error) {
 			// measured", because a busy host needs all attempts.
 			confirmed = v.outcome.Differs() && v.outcome == last.outcome
 		}
-		if err != nil || v.outcome == policy.CheckExact || confirmed {
+		if err != nil || v.outcome == record.CheckExact || confirmed {
 			return v, err
 		}
 		last = v
@@ -66,7 +66,7 @@ func (r *run) measureTrial(ctx context.Context, t *trial) (checkResult, error) {
 			return checkResult{}, err
 		}
 	}
-	if last.outcome == policy.CheckNotMeasured {
+	if last.outcome == record.CheckNotMeasured {
 		return last, nil
 	}
 	return notMeasured("repeated measurements disagree; last result: " + last.detail), nil
@@ -118,15 +118,15 @@ func (r *run) measureMatch(ctx context.Context, t *trial) (checkResult, error) {
 	}
 	switch {
 	case len(tooMuch) > 0:
-		return checkResult{policy.CheckTooMuch, summarizeList(tooMuch)}, nil
+		return checkResult{record.CheckTooMuch, summarizeList(tooMuch)}, nil
 	case len(unknown) > 0 && (len(tooLittle) == 0 || t.check.caveat != ""):
 		// An outcome can be tolerated as a caveat only if all probes were measured, so a check with
 		// a caveat is reported as not measured.
 		return notMeasured(summarizeList(unknown)), nil
 	case len(tooLittle) > 0:
-		return checkResult{policy.CheckTooLittle, summarizeList(tooLittle)}, nil
+		return checkResult{record.CheckTooLittle, summarizeList(tooLittle)}, nil
 	}
-	return checkResult{outcome: policy.CheckExact}, nil
+	return checkResult{outcome: record.CheckExact}, nil
 }
 
 // fragmentAdvice returns a hint with the common remedy if p is a fragment and the path reassembles
@@ -215,13 +215,13 @@ func (r *run) measureRateLimit(ctx context.Context, t *trial) (checkResult, erro
 	case offered < limit*limitTolerance*limitTolerance:
 		return notMeasured("the test stream was too slow: this host sent only " + text(offered)), nil
 	case passed < limit*fractionSentAboveLimit(fates[streamWarmUp:], limit)/limitTolerance:
-		return checkResult{policy.CheckTooMuch, detail}, nil
+		return checkResult{record.CheckTooMuch, detail}, nil
 	case passed < limit/limitTolerance:
 		return notMeasured("this host is too busy to send a steady stream"), nil
 	case passed > limit*limitTolerance:
-		return checkResult{policy.CheckTooLittle, detail}, nil
+		return checkResult{record.CheckTooLittle, detail}, nil
 	}
-	return checkResult{policy.CheckExact, detail}, nil
+	return checkResult{record.CheckExact, detail}, nil
 }
 
 // fractionSentAboveLimit returns the fraction of a stream's duration in which the sender kept up at

@@ -11,7 +11,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/profile"
 	"github.com/tidegate/tidegate/internal/router/qualify"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // misreading is a fault that a test injects into a correct router, together with the result that a
@@ -31,7 +31,7 @@ type misreading struct {
 	// The field check names a check that must have the given outcome. The restrictions derived from
 	// the result must equal the field want.
 	check     string
-	outcome   policy.CheckOutcome
+	outcome   record.CheckOutcome
 	want      profile.Restrictions
 	unfixable bool // no restriction avoids the fault
 }
@@ -135,10 +135,10 @@ var ports = []flowspec.ComponentType{flowspec.Port, flowspec.SourcePort, flowspe
 // misreadings lists a correct router first, followed by the faults that were observed on freeRtr
 // and flowspec-xdp.
 var misreadings = []misreading{
-	{name: "none", check: "destination", outcome: policy.CheckExact},
+	{name: "none", check: "destination", outcome: record.CheckExact},
 	{
 		name: "fragment ignored", reads: ignoring(flowspec.Fragment),
-		check: "non-initial fragments", outcome: policy.CheckTooMuch, want: without("fragment"),
+		check: "non-initial fragments", outcome: record.CheckTooMuch, want: without("fragment"),
 	},
 	{
 		name: "is-fragment includes first fragments",
@@ -149,7 +149,7 @@ var misreadings = []misreading{
 			}
 			return []flowspec.Op{op}
 		}, flowspec.Fragment),
-		check: "non-initial fragments", outcome: policy.CheckTooMuch, want: without("fragment"),
+		check: "non-initial fragments", outcome: record.CheckTooMuch, want: without("fragment"),
 	},
 	{
 		name: "two fragment bits stop updates",
@@ -157,19 +157,19 @@ var misreadings = []misreading{
 			c, ok := r.Match.Component(flowspec.Fragment)
 			return ok && c.Ops[0].Value&(c.Ops[0].Value-1) != 0
 		},
-		check: "all fragments", outcome: policy.CheckStopsUpdates, want: without("fragment:list"),
+		check: "all fragments", outcome: record.CheckStopsUpdates, want: without("fragment:list"),
 	},
 	{
 		name: "ICMP type ignored", reads: ignoring(flowspec.ICMPType),
-		check: "ICMP type", outcome: policy.CheckTooMuch, want: without("icmp-type"),
+		check: "ICMP type", outcome: record.CheckTooMuch, want: without("icmp-type"),
 	},
 	{
 		name: "flags read as numbers", reads: rewriting(flagsAsNumbers, flowspec.TCPFlags),
-		check: "TCP flag", outcome: policy.CheckTooLittle, want: without("tcp-flags"),
+		check: "TCP flag", outcome: record.CheckTooLittle, want: without("tcp-flags"),
 	},
 	{
 		name: "the last value of a list counts", reads: rewriting(lastAlternative, flowspec.IPProtocol, flowspec.SourcePort, flowspec.PacketLength),
-		check: "source port list", outcome: policy.CheckTooLittle, want: without("protocol:list", "source-port:list", "packet-length:list"),
+		check: "source port list", outcome: record.CheckTooLittle, want: without("protocol:list", "source-port:list", "packet-length:list"),
 	},
 	{
 		name: "ports match later fragments",
@@ -179,7 +179,7 @@ var misreadings = []misreading{
 			}
 			return []flowspec.Rule{r, withComponent(withoutComponents(r, ports...), flowspec.Fragments(flowspec.IsFragment))}
 		},
-		check: "source port on fragments", outcome: policy.CheckTooMuch, want: without("source-port", "destination-port", "port"),
+		check: "source port on fragments", outcome: record.CheckTooMuch, want: without("source-port", "destination-port", "port"),
 	},
 	{
 		name: "ports without a protocol match ICMP",
@@ -189,11 +189,11 @@ var misreadings = []misreading{
 			}
 			return []flowspec.Rule{r, withComponent(withoutComponents(r, ports...), flowspec.Proto(1, 58))}
 		},
-		check: "port range without a protocol", outcome: policy.CheckTooMuch, want: without(profile.ImpliedProtocol),
+		check: "port range without a protocol", outcome: record.CheckTooMuch, want: without(profile.ImpliedProtocol),
 	},
 	{
 		name: "length includes padding", reads: rewriting(countingPadding, flowspec.PacketLength),
-		check: "length of padded packets", outcome: policy.CheckTooMuch, want: profile.Restrictions{WithoutIPv4: []profile.Feature{profile.ShortLengths}},
+		check: "length of padded packets", outcome: record.CheckTooMuch, want: profile.Restrictions{WithoutIPv4: []profile.Feature{profile.ShortLengths}},
 	},
 	{
 		name: "long lengths include the Ethernet header",
@@ -206,14 +206,14 @@ var misreadings = []misreading{
 			}
 			return ops
 		}, flowspec.PacketLength),
-		check: "length, other values", outcome: policy.CheckTooLittle, want: without("packet-length"),
+		check: "length, other values", outcome: record.CheckTooLittle, want: without("packet-length"),
 	},
 	{
 		name: "a limit shields a discard",
 		reads: skipping(func(r flowspec.Rule, all []flowspec.Rule) bool {
 			return r.Actions[0].Discards() && slices.ContainsFunc(all, func(o flowspec.Rule) bool { return o.Actions[0].Rate > 0 && r.Match.Inside(o.Match) })
 		}),
-		check: "discard of a limited port", outcome: policy.CheckTooLittle, want: without(profile.Overlaps),
+		check: "discard of a limited port", outcome: record.CheckTooLittle, want: without(profile.Overlaps),
 	},
 	{
 		name: "a destination with and without a source stops updates",
@@ -222,24 +222,24 @@ var misreadings = []misreading{
 				return !has(o, flowspec.SourcePrefix) && o.Match.Components[0].Equal(r.Match.Components[0])
 			})
 		},
-		check: "with and without a source", outcome: policy.CheckStopsUpdates, want: without("source"),
+		check: "with and without a source", outcome: record.CheckStopsUpdates, want: without("source"),
 	},
 	{
 		name:  "packet limits ignored",
 		reads: skipping(func(r flowspec.Rule, _ []flowspec.Rule) bool { return r.Actions[0].Type == flowspec.TrafficRatePackets }),
-		check: "rate limit in packets", outcome: policy.CheckTooLittle, want: without("rate-packets"),
+		check: "rate limit in packets", outcome: record.CheckTooLittle, want: without("rate-packets"),
 	},
 	{
 		name: "byte limits ignored",
 		reads: skipping(func(r flowspec.Rule, _ []flowspec.Rule) bool {
 			return r.Actions[0].Type == flowspec.TrafficRateBytes && r.Actions[0].Rate > 0
 		}),
-		check: "rate limit in bits", outcome: policy.CheckTooLittle, want: without("rate-bytes"),
+		check: "rate limit in bits", outcome: record.CheckTooLittle, want: without("rate-bytes"),
 	},
 	{
 		name:  "IPv6 rules are not installed",
 		reads: skipping(func(r flowspec.Rule, _ []flowspec.Rule) bool { return r.Match.Family == flowspec.IPv6 }),
-		check: "destination", outcome: policy.CheckTooLittle, unfixable: true,
+		check: "destination", outcome: record.CheckTooLittle, unfixable: true,
 	},
 	{
 		name: "the IPv6 protocol misses fragments",
@@ -253,11 +253,11 @@ var misreadings = []misreading{
 			whole := flowspec.Op{Flags: flowspec.Not, Value: flowspec.IsFragment | flowspec.FirstFragment}
 			return []flowspec.Rule{withComponent(r, flowspec.Component{Type: flowspec.Fragment, Ops: []flowspec.Op{whole}})}
 		},
-		check: "protocol of fragments", outcome: policy.CheckTooLittle, want: profile.Restrictions{WithoutIPv6: []profile.Feature{"fragment"}},
+		check: "protocol of fragments", outcome: record.CheckTooLittle, want: profile.Restrictions{WithoutIPv6: []profile.Feature{"fragment"}},
 	},
 	{
 		name: "a long rule resets the session", resets: isLong,
-		check: "rule of 64 octets", outcome: policy.CheckResets, want: profile.Restrictions{MaxRuleOctets: 63},
+		check: "rule of 64 octets", outcome: record.CheckResets, want: profile.Restrictions{MaxRuleOctets: 63},
 	},
 }
 
@@ -275,12 +275,12 @@ func (m *misreading) verify(t *testing.T, result *qualify.Result) {
 	found := false
 	for _, c := range result.Checks() {
 		found = found || c.Name == m.check && c.Outcome == m.outcome
-		if c.Outcome == policy.CheckExact {
+		if c.Outcome == record.CheckExact {
 			continue
 		}
 		t.Logf("%s, %s: %s: %s", c.Family, c.Name, c.Outcome, c.Detail)
 		mended := c.Caveat || !c.PermittedBy(measured)
-		if m.outcome == policy.CheckExact || !mended && !m.unfixable {
+		if m.outcome == record.CheckExact || !mended && !m.unfixable {
 			t.Errorf("%s check %q = %s, want it exact, or for a faulty router excluded by the measured profile", c.Family, c.Name, c.Outcome)
 		}
 	}

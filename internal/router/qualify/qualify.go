@@ -19,7 +19,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/profile"
 	"github.com/tidegate/tidegate/internal/router/qualify/probe"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TimeLimit is the maximum duration of the measurements, chosen so that the command ends within ten
@@ -96,8 +96,8 @@ type Result struct {
 }
 
 // Checks returns the result of each check.
-func (r *Result) Checks() []policy.CheckResult {
-	var out []policy.CheckResult
+func (r *Result) Checks() []record.CheckResult {
+	var out []record.CheckResult
 	for _, t := range r.trials {
 		out = append(out, t.CheckResult)
 	}
@@ -106,7 +106,7 @@ func (r *Result) Checks() []policy.CheckResult {
 
 // Measured reports whether any check was measured.
 func (r *Result) Measured() bool {
-	return slices.ContainsFunc(r.trials, func(t *trial) bool { return t.Outcome != policy.CheckNotMeasured })
+	return slices.ContainsFunc(r.trials, func(t *trial) bool { return t.Outcome != record.CheckNotMeasured })
 }
 
 // run holds the state of a qualification in progress.
@@ -227,7 +227,7 @@ func (r *run) measureFamily(ctx context.Context, trials []*trial) error {
 func (r *run) installFirstRule(ctx context.Context, s testAddresses) error {
 	err := r.installRules(ctx, s, nil, installTimeout)
 	var d *disruption
-	if !errors.As(err, &d) || d.outcome != policy.CheckResets {
+	if !errors.As(err, &d) || d.outcome != record.CheckResets {
 		return err
 	}
 	r.reportProgress(s, d.detail+"; waiting for the router")
@@ -258,8 +258,8 @@ func (r *run) measureRound(ctx context.Context, trials []*trial) error {
 // giveUpFamily records results for all trials of an address family in which even a plain discard
 // rule does not work, and withdraws the test rules.
 func (r *run) giveUpFamily(ctx context.Context, trials []*trial, v checkResult) error {
-	if v.outcome == policy.CheckStopsUpdates {
-		v.outcome = policy.CheckTooLittle
+	if v.outcome == record.CheckStopsUpdates {
+		v.outcome = record.CheckTooLittle
 		v.detail += "; check that the router accepts and installs rules of this family on the sender's interface"
 	}
 	trials[0].recordResult(v)
@@ -267,7 +267,7 @@ func (r *run) giveUpFamily(ctx context.Context, trials []*trial, v checkResult) 
 		v = notMeasured("even a plain discard rule does not work")
 	}
 	recordResultForPendingTrials(trials, v)
-	if trials[0].Outcome == policy.CheckResets { // The checks of the other family need the session.
+	if trials[0].Outcome == record.CheckResets { // The checks of the other family need the session.
 		return r.withdrawAndWait(ctx, trials[0].addrs)
 	}
 	return r.announce(ctx, nil)
@@ -296,7 +296,7 @@ func (r *run) measureBatch(ctx context.Context, batch []*trial) error {
 	// these rules together.
 	failure, err = r.attemptBatch(ctx, batch)
 	for _, t := range batch {
-		if failure != nil && t.Outcome == policy.CheckExact {
+		if failure != nil && t.Outcome == record.CheckExact {
 			t.recordResult(notMeasured("correct when tested alone, but failed twice together with other rules: " + failure.detail))
 		}
 	}
@@ -307,7 +307,7 @@ func (r *run) measureBatch(ctx context.Context, batch []*trial) error {
 // unrelated cause, so it counts only if it occurs twice in a row. If these rules have already
 // failed once, the argument before holds that outcome, which counts as the first occurrence.
 // Otherwise it is "".
-func (r *run) measureAlone(ctx context.Context, t *trial, before policy.CheckOutcome) error {
+func (r *run) measureAlone(ctx context.Context, t *trial, before record.CheckOutcome) error {
 	for range maxAttempts {
 		failure, err := r.attemptBatch(ctx, []*trial{t})
 		if failure == nil {
@@ -315,7 +315,7 @@ func (r *run) measureAlone(ctx context.Context, t *trial, before policy.CheckOut
 		}
 		if err != nil || failure.outcome == before {
 			t.enforced = 0 // This prevents the disruption from being tolerated as a caveat.
-			t.hitsOtherDestinations = failure.outcome == policy.CheckTooMuch
+			t.hitsOtherDestinations = failure.outcome == record.CheckTooMuch
 			t.recordResult(failure.checkResult)
 			return err
 		}
@@ -351,7 +351,7 @@ func (r *run) attemptBatch(ctx context.Context, batch []*trial) (*disruption, er
 		r.reportProgress(s, d.detail+"; waiting for the router")
 		err := r.recoverRouter(ctx, s)
 		if d.controlsStopped && err == nil {
-			d.checkResult = checkResult{policy.CheckTooMuch, "control packets stopped until the rule was withdrawn: the router applies it to other destinations"}
+			d.checkResult = checkResult{record.CheckTooMuch, "control packets stopped until the rule was withdrawn: the router applies it to other destinations"}
 		}
 		return d, err
 	}
@@ -408,7 +408,7 @@ func (r *run) installAndMeasure(ctx context.Context, batch []*trial) error {
 	var verdicts []checkResult
 	for _, t := range batch {
 		v, err := r.measureTrial(ctx, t)
-		if err == nil && v.outcome == policy.CheckNotMeasured {
+		if err == nil && v.outcome == record.CheckNotMeasured {
 			// A rule may have been installed after the marker, and may be blocking the controls.
 			err = r.checkControlPackets(ctx, s, controls)
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/profile"
 	"github.com/tidegate/tidegate/internal/router/qualify"
 	"github.com/tidegate/tidegate/internal/testing/faketime"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // simulate runs a qualification of a simulated router on the fake clock, and returns the result.
@@ -43,7 +43,7 @@ func TestRunDetectsEachSimulatedRouterFault(t *testing.T) {
 				}
 				return []flowspec.Rule{r}
 			},
-			check: "rate limit in bits", outcome: policy.CheckTooMuch, want: without("rate-bytes"),
+			check: "rate limit in bits", outcome: record.CheckTooMuch, want: without("rate-bytes"),
 		},
 		{
 			name: "a rule loses its destination",
@@ -53,14 +53,14 @@ func TestRunDetectsEachSimulatedRouterFault(t *testing.T) {
 				}
 				return []flowspec.Rule{r}
 			},
-			check: "non-initial fragments", outcome: policy.CheckTooMuch, want: without("fragment"),
+			check: "non-initial fragments", outcome: record.CheckTooMuch, want: without("fragment"),
 		},
 		{
 			name: "two matches together stop updates",
 			stalls: func(r flowspec.Rule, all []flowspec.Rule) bool {
 				return has(r, flowspec.DSCP) && slices.ContainsFunc(all, func(o flowspec.Rule) bool { return has(o, flowspec.PacketLength) })
 			},
-			check: "DSCP list", outcome: policy.CheckNotMeasured, unfixable: true,
+			check: "DSCP list", outcome: record.CheckNotMeasured, unfixable: true,
 		},
 	}
 	for _, m := range slices.Concat(misreadings, others, plausibleMisreadings) {
@@ -78,8 +78,8 @@ func TestEveryCheckCanFail(t *testing.T) {
 	isMarker := func(r flowspec.Rule, all []flowspec.Rule) bool { return r.Equal(all[len(all)-1]) }
 	nothing := skipping(func(r flowspec.Rule, all []flowspec.Rule) bool { return !isMarker(r, all) })
 	for _, c := range simulate(t, &fakeRouter{misreading: misreading{reads: nothing}, all: true}, &simulatedPath{}).Checks() {
-		if c.Outcome != policy.CheckTooLittle || c.Caveat {
-			t.Errorf("router ignores the rules: %s check %q = %s, Caveat = %t; want %s, false", c.Family, c.Name, c.Outcome, c.Caveat, policy.CheckTooLittle)
+		if c.Outcome != record.CheckTooLittle || c.Caveat {
+			t.Errorf("router ignores the rules: %s check %q = %s, Caveat = %t; want %s, false", c.Family, c.Name, c.Outcome, c.Caveat, record.CheckTooLittle)
 		}
 	}
 	everything := func(r flowspec.Rule, _ []flowspec.Rule) []flowspec.Rule {
@@ -88,8 +88,8 @@ func TestEveryCheckCanFail(t *testing.T) {
 		return []flowspec.Rule{r}
 	}
 	for _, c := range simulate(t, &fakeRouter{misreading: misreading{reads: everything}, all: true}, &simulatedPath{}).Checks() {
-		if c.Outcome != policy.CheckTooMuch && len(c.Rules[0].Match.Components) > 1 {
-			t.Errorf("router ignores the conditions: %s check %q = %s, want %s", c.Family, c.Name, c.Outcome, policy.CheckTooMuch)
+		if c.Outcome != record.CheckTooMuch && len(c.Rules[0].Match.Components) > 1 {
+			t.Errorf("router ignores the conditions: %s check %q = %s, want %s", c.Family, c.Name, c.Outcome, record.CheckTooMuch)
 		}
 	}
 }
@@ -119,7 +119,7 @@ func TestEveryFeatureIsChecked(t *testing.T) {
 	base, _ := profile.Lookup("linux-edge")
 	for _, feature := range profile.Features() {
 		p := base.Restrict("test", without(feature))
-		checked := slices.ContainsFunc(checks, func(c policy.CheckResult) bool { return !p.Permits(c.Rules) })
+		checked := slices.ContainsFunc(checks, func(c record.CheckResult) bool { return !p.Permits(c.Rules) })
 		if checked == slices.Contains(invisible, feature) {
 			t.Errorf("feature %s: used by a check = %t, want %t", feature, checked, !checked)
 		}
@@ -169,9 +169,9 @@ func TestPathAndClusterFaultsAreNotBlamedOnRouter(t *testing.T) {
 			explained := false
 			for _, c := range simulate(t, &fakeRouter{refuses: tt.refuses}, &tt.path).Checks() {
 				switch c.Outcome {
-				case policy.CheckExact:
+				case record.CheckExact:
 					exact++
-				case policy.CheckNotMeasured:
+				case record.CheckNotMeasured:
 					explained = explained || strings.Contains(c.Detail, tt.detail)
 				default:
 					t.Errorf("%s check %q = %s, want exact or not measured; detail: %s", c.Family, c.Name, c.Outcome, c.Detail)
@@ -219,7 +219,7 @@ func TestUnresponsiveNodeIsNotCountedAsReset(t *testing.T) {
 func TestRunDetectsIgnoredRuleDespiteStaleDiscardRule(t *testing.T) {
 	var withdrawn time.Time
 	var stale flowspec.Rule
-	m := misreading{check: "ICMP type", outcome: policy.CheckTooLittle}
+	m := misreading{check: "ICMP type", outcome: record.CheckTooLittle}
 	// The router ignores the first rule with an ICMP type. The path plays the stale rule: it loses
 	// the packets that this rule matches for two seconds.
 	m.reads = skipping(func(r flowspec.Rule, _ []flowspec.Rule) bool {

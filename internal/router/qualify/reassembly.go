@@ -7,7 +7,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/router/qualify/probe"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // A stateful firewall holds back a fragment until it has the whole datagram. On such a path, each
@@ -108,9 +108,9 @@ func (r *run) measureFlood(ctx context.Context, t *trial) (checkResult, error) {
 		bystanderDatagrams, before, after)
 	switch {
 	case after == bystanderDatagrams:
-		return checkResult{policy.CheckExact, detail}, nil
+		return checkResult{record.CheckExact, detail}, nil
 	case min(before, controls) == bystanderDatagrams && after < bystanderDatagrams/2:
-		return checkResult{policy.CheckTooMuch, detail + "; exempt forwarded fragments from reassembly"}, nil
+		return checkResult{record.CheckTooMuch, detail + "; exempt forwarded fragments from reassembly"}, nil
 	}
 	return notMeasured(detail), nil
 }

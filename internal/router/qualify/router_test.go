@@ -16,7 +16,7 @@ import (
 	"github.com/tidegate/tidegate/internal/router/qualify"
 	"github.com/tidegate/tidegate/internal/router/qualify/probe"
 	"github.com/tidegate/tidegate/internal/router/qualify/qualifytest"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -40,7 +40,7 @@ type fakeRouter struct {
 }
 
 func (p *fakeRouter) Announce(_ context.Context, rules []flowspec.Rule) error {
-	if time.Since(p.announced) > policy.TestRuleLifetime {
+	if time.Since(p.announced) > record.TestRuleLifetime {
 		return errors.New("the test rules have expired")
 	}
 	if p.refuses != nil {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/router/qualify/probe"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -65,7 +65,7 @@ func (s testAddresses) markerRule(n int) flowspec.Rule {
 
 // trial is a check that is bound to concrete test addresses, together with its result.
 type trial struct {
-	policy.CheckResult
+	record.CheckResult
 	check        check
 	addrs        testAddresses
 	slot         int
@@ -136,7 +136,7 @@ func (s testAddresses) newTrial(c check, slot int) (*trial, error) {
 		rules = append(rules, rule)
 	}
 	t := &trial{check: c, addrs: s, slot: slot, initialRules: rules[:len(c.initialRules)]}
-	t.CheckResult = policy.CheckResult{Name: c.name, Family: s.family(), Rules: rules[len(c.initialRules):]}
+	t.CheckResult = record.CheckResult{Name: c.name, Family: s.family(), Rules: rules[len(c.initialRules):]}
 	if c.kind == sizeKind {
 		t.Name += fmt.Sprintf(" of %d octets", t.Octets())
 	}
@@ -154,16 +154,16 @@ func (t *trial) needsRestriction() bool {
 // disruptedRouter reports whether the trial's rules reset the BGP session or stopped the router
 // from processing updates.
 func (t *trial) disruptedRouter() bool {
-	return t.Outcome == policy.CheckResets || t.Outcome == policy.CheckStopsUpdates
+	return t.Outcome == record.CheckResets || t.Outcome == record.CheckStopsUpdates
 }
 
 // checkResult is the outcome of a check, with a description of the observation.
 type checkResult struct {
-	outcome policy.CheckOutcome
+	outcome record.CheckOutcome
 	detail  string
 }
 
-func notMeasured(why string) checkResult { return checkResult{policy.CheckNotMeasured, why} }
+func notMeasured(why string) checkResult { return checkResult{record.CheckNotMeasured, why} }
 
 // recordResult stores v as the result of trial t, and decides whether an incorrect outcome is
 // tolerated as a caveat.

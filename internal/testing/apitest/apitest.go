@@ -20,6 +20,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // Lease is the lease duration that the fake nodes report: how long a node keeps announcing rules
@@ -45,7 +46,7 @@ type Cluster struct {
 	panics bool
 	// level is the cluster level that the first log entry sets.
 	level policy.Level
-	loads []policy.LinkLoad
+	loads []record.LinkLoad
 }
 
 // NewCluster returns a cluster with an empty State, whose leader is the first member. Its clock
@@ -273,9 +274,9 @@ func (n *Controller) Transfer(ctx context.Context, to string) error {
 // withVoters adds the list of raft voters to a request that removes a member or moves the leader,
 // as a real leader does. In this fake, all members are voters and are reachable.
 func (n *Controller) withVoters(r decide.Request) decide.Request {
-	var voters []policy.Voter
+	var voters []record.Voter
 	for _, m := range n.cluster.members {
-		voters = append(voters, policy.Voter{Name: m.ID, Answers: true, Leads: m.ID == n.self.ID})
+		voters = append(voters, record.Voter{Name: m.ID, Answers: true, Leads: m.ID == n.self.ID})
 	}
 	switch r := r.(type) {
 	case *decide.RemoveRequest:
@@ -287,14 +288,14 @@ func (n *Controller) withVoters(r decide.Request) decide.Request {
 }
 
 // ReportLoad stores l, replacing any earlier load for the same upstream and source.
-func (n *Controller) ReportLoad(l policy.LinkLoad) {
+func (n *Controller) ReportLoad(l record.LinkLoad) {
 	n.cluster.mu.Lock()
 	defer n.cluster.mu.Unlock()
-	n.cluster.loads = append(slices.DeleteFunc(n.cluster.loads, func(o policy.LinkLoad) bool { return o.Upstream == l.Upstream && o.Source == l.Source }), l)
+	n.cluster.loads = append(slices.DeleteFunc(n.cluster.loads, func(o record.LinkLoad) bool { return o.Upstream == l.Upstream && o.Source == l.Source }), l)
 }
 
 // Loads returns the reported loads if this node is the leader, and nil otherwise.
-func (n *Controller) Loads() []policy.LinkLoad {
+func (n *Controller) Loads() []record.LinkLoad {
 	n.cluster.mu.Lock()
 	defer n.cluster.mu.Unlock()
 	if _, self, _ := n.leaderLocked(); !self {
@@ -356,16 +357,16 @@ func (n *Controller) lockAsLeader(ctx context.Context) (unlock func(), err error
 
 // Report decides and applies each signal, and returns the verdicts. It fails unless this node is
 // the leader.
-func (n *Controller) Report(ctx context.Context, by policy.Principal, signals []attack.Signal) ([]policy.Verdict, error) {
+func (n *Controller) Report(ctx context.Context, by record.Principal, signals []attack.Signal) ([]record.Verdict, error) {
 	unlock, err := n.lockAsLeader(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer unlock()
-	out := make([]policy.Verdict, len(signals))
+	out := make([]record.Verdict, len(signals))
 	for i, sig := range signals {
 		if n.cluster.busy {
-			out[i] = policy.Verdict{Kind: policy.Retry, Reason: reason.Reason{Code: "overloaded", Text: "too many signals are waiting"}, RetryAfter: 250 * time.Millisecond}
+			out[i] = record.Verdict{Kind: record.Retry, Reason: reason.Reason{Code: "overloaded", Text: "too many signals are waiting"}, RetryAfter: 250 * time.Millisecond}
 			continue
 		}
 		d, err := n.cluster.decideAndApply(controller.Command{By: by, Request: &decide.SignalRequest{Signal: sig}})
@@ -464,7 +465,7 @@ func (c *Cluster) publish(next *policy.State) {
 
 // Preview decides a command without applying it, and returns the decision and the index of the
 // State that it used. It works on any node.
-func (n *Controller) Preview(ctx context.Context, cmd controller.Command) (decide.Decision, policy.Index, error) {
+func (n *Controller) Preview(ctx context.Context, cmd controller.Command) (decide.Decision, record.Index, error) {
 	if err := ctx.Err(); err != nil {
 		return decide.Decision{}, 0, err
 	}
@@ -487,7 +488,7 @@ func (n *Controller) SilentAtLatest() time.Time {
 
 // GoneAtLatest returns the latest time at which a partitioned node will have withdrawn the rules of
 // m: the end of the lease or the expiry of m, whichever comes first.
-func (n *Controller) GoneAtLatest(m *policy.Mitigation) time.Time {
+func (n *Controller) GoneAtLatest(m *record.Mitigation) time.Time {
 	n.cluster.mu.Lock()
 	defer n.cluster.mu.Unlock()
 	if t := n.cluster.now.Add(Lease); t.Before(m.Expires) {
@@ -513,7 +514,7 @@ func (n *Controller) SpeakerStatus(p wanted.Part) wanted.Status {
 	}
 	s := n.State()
 	set := s.Wanted(policy.WantedInput{
-		Deadline: func(*policy.Mitigation) wanted.Instant { return 1 },
+		Deadline: func(*record.Mitigation) wanted.Instant { return 1 },
 		Secret:   func(string) (string, bool) { return "secret", true },
 	}).Set
 	out := wanted.Status{Revision: uint64(s.Index()), Settled: uint64(s.Index())}

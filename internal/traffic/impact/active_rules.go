@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/internal/traffic/signature"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -19,14 +20,14 @@ type ActiveRules struct {
 	Rules
 	// Upstream is the mitigation, if any, that requests an upstream provider to discard traffic.
 	// That traffic is dropped before it can be sampled.
-	Upstream policy.MitigationID
+	Upstream record.MitigationID
 	// Diverted is true if that mitigation diverts the traffic to a scrubbing centre instead.
 	Diverted bool
 	// Offline is true if a provider is requested to discard all traffic to the victim.
 	Offline bool
 	// Deliberate has an entry for each mitigation on the victim. The value is true if the
 	// mitigation is meant to take addresses offline.
-	Deliberate map[policy.MitigationID]bool
+	Deliberate map[record.MitigationID]bool
 	// First is the creation time of the oldest mitigation. It is zero if there is none.
 	First time.Time
 }
@@ -42,7 +43,7 @@ func (r *ActiveRules) Equal(o *ActiveRules) bool {
 
 // ActiveRulesFor returns the rules of the mitigations that apply to the targets. It includes the
 // rules for other destinations that share a rate limit with the targets.
-func ActiveRulesFor(s *policy.State, mitigations []*policy.Mitigation, targets []netip.Prefix) *ActiveRules {
+func ActiveRulesFor(s *policy.State, mitigations []*record.Mitigation, targets []netip.Prefix) *ActiveRules {
 	out := announcedRules(s, mitigations, targets)
 	shared := slices.Clone(targets)
 	for _, r := range out.Rules.Rules {
@@ -66,8 +67,8 @@ func destinationPrefix(m flowspec.Match) netip.Prefix {
 
 // announcedRules returns the rules that the mitigations announce for the given destinations.
 // Blackholes come first, followed by FlowSpec rules in the order of RFC 8955 section 5.1.
-func announcedRules(s *policy.State, mitigations []*policy.Mitigation, to []netip.Prefix) *ActiveRules {
-	out := &ActiveRules{Deliberate: map[policy.MitigationID]bool{}}
+func announcedRules(s *policy.State, mitigations []*record.Mitigation, to []netip.Prefix) *ActiveRules {
+	out := &ActiveRules{Deliberate: map[record.MitigationID]bool{}}
 	var blackholes, flowSpec []signature.Rule
 	for _, m := range mitigations {
 		if !Overlap(m.Targets, to) {
@@ -82,7 +83,7 @@ func announcedRules(s *policy.State, mitigations []*policy.Mitigation, to []neti
 			all := slices.Clip(step.Rules)
 			if step.Action.RouteKind() == wanted.FlowSpec {
 				for _, o := range m.Overlaps {
-					if o.Kind == policy.OverlapAdded {
+					if o.Kind == record.OverlapAdded {
 						all = append(all, o.Rule)
 					}
 				}
@@ -116,7 +117,7 @@ func announcedRules(s *policy.State, mitigations []*policy.Mitigation, to []neti
 
 // RulesInForce returns the rules of the announced mitigations that apply to the given destinations, in
 // the order in which routers apply them.
-func RulesInForce(s *policy.State, mitigations []*policy.Mitigation, to []netip.Prefix) []signature.Rule {
+func RulesInForce(s *policy.State, mitigations []*record.Mitigation, to []netip.Prefix) []signature.Rule {
 	return announcedRules(s, mitigations, to).Rules.Rules
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/internal/traffic/signature"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 const (
@@ -148,7 +149,7 @@ func (in *inboundStore) isCircuitFullAtEnd(b *impact.Baseline) bool {
 			total = total.Plus(signature.Rate{Bits: 8 * float64(r.Bytes), Packets: float64(r.Packets)}.Times(float64(r.Rate) * r.Weight))
 		}
 	}
-	return capacity > 0 && total.WireBits()/period.Seconds() >= policy.FullShare*capacity
+	return capacity > 0 && total.WireBits()/period.Seconds() >= record.FullShare*capacity
 }
 
 // capacity returns the total capacity of the circuits that the samples cover, in bits per second.

@@ -17,6 +17,7 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/upstream"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 const (
@@ -37,7 +38,7 @@ const (
 // by *controller.Controller.
 type Cluster interface {
 	State() *policy.State
-	Loads() []policy.LinkLoad
+	Loads() []record.LinkLoad
 }
 
 // Deps holds the dependencies of a Sampler.

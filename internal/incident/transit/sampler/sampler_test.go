@@ -18,6 +18,7 @@ import (
 	"github.com/tidegate/tidegate/internal/testing/faketime"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // A stream is UDP traffic with packets of 1,000 bytes that enters through one interface.
@@ -75,8 +76,8 @@ func usualTraffic(gigabits float64) stream {
 
 func (n *network) State() *policy.State { return n.state }
 
-func (n *network) Loads() []policy.LinkLoad {
-	return []policy.LinkLoad{{Upstream: "transit-a", Rate: 10e9 / 8, At: time.Now()}}
+func (n *network) Loads() []record.LinkLoad {
+	return []record.LinkLoad{{Upstream: "transit-a", Rate: 10e9 / 8, At: time.Now()}}
 }
 
 func (*network) Coverage(context.Context, []netip.Prefix) (flow.Coverage, error) {
@@ -384,7 +385,7 @@ func TestBaselineIncludesEveryCollector(t *testing.T) {
 // unmeasured is a cluster that knows no load.
 type unmeasured struct{ *network }
 
-func (unmeasured) Loads() []policy.LinkLoad { return nil }
+func (unmeasured) Loads() []record.LinkLoad { return nil }
 
 // TestSuspectedCircuitIsCheckedForPulses checks that a pulse is found although no load shows a full
 // circuit, and that this check neither serves as a request nor adds to later ones.

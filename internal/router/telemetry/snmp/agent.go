@@ -14,7 +14,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/flow"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // These are the OIDs of columns in ifTable and ifXTable (RFC 2863).
@@ -137,7 +137,7 @@ func (a *agent) load(name string, now time.Time) (l Load, reason string) {
 	l, known := p.counters.load()
 	l.Name = strings.TrimSuffix(p.value, ".0") // A port and its unit 0 are one circuit.
 	cached := p.counters.cacheTime()
-	fresh := policy.LoadFreshness
+	fresh := record.LoadFreshness
 	// For outbound loads, the maximum age is extended by the time for which the router caches its
 	// counters. The inbound load of a transit circuit can trigger a blackhole, so it must be
 	// recent.
@@ -151,9 +151,9 @@ func (a *agent) load(name string, now time.Time) (l Load, reason string) {
 		return Load{}, a.pollError
 	case p.problem != "":
 		return Load{}, p.problem
-	case cached > policy.LoadFreshness && now.Sub(l.At) <= policy.LoadFreshness+cached:
+	case cached > record.LoadFreshness && now.Sub(l.At) <= record.LoadFreshness+cached:
 		return Load{}, fmt.Sprintf("caches the counters of %s for %s or more; wait for the next refresh, or shorten the router's cache time", name, cached.Round(time.Second))
-	case now.Sub(l.At) > policy.LoadFreshness && !l.At.IsZero():
+	case now.Sub(l.At) > record.LoadFreshness && !l.At.IsZero():
 		return Load{}, fmt.Sprintf("has not refreshed the counters of %s for %s", name, now.Sub(l.At).Round(time.Second))
 	}
 	return Load{}, reasonWarmingUp

@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/decision"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // SetModeRequest sets the detection mode (observe or mitigate) for the listed customers or for all
@@ -55,7 +56,7 @@ func DecideSetMode(s *policy.State, r *SetModeRequest) decision.Decision {
 	why := reason.ModeSet.Textf("the detection mode is now %s for %s", r.Mode, selection)
 	// This records the new mode in the audit log.
 	changes = append(changes, &policy.NoteDifferences{Lines: []string{why.Text}})
-	return decision.Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: why}, Changes: changes}
+	return decision.Decision{Verdict: record.Verdict{Kind: record.Merged, Reason: why}, Changes: changes}
 }
 
 // setModeForAll returns the changes that make mode the default, remove the other stored modes, and
@@ -104,7 +105,7 @@ func DecideFreeze(s *policy.State, r *FreezeRequest, e policy.Entry) decision.De
 	if old, was := s.Frozen(); was {
 		text += fmt.Sprintf("; this replaces the freeze by %s", old.By)
 	}
-	return decision.Decision{Verdict: policy.Verdict{Kind: policy.Mitigated, Reason: reason.Reason{Code: reason.Frozen, Text: text}}, Changes: []policy.Change{&policy.PutFreeze{Freeze: f}}}
+	return decision.Decision{Verdict: record.Verdict{Kind: record.Mitigated, Reason: reason.Reason{Code: reason.Frozen, Text: text}}, Changes: []policy.Change{&policy.PutFreeze{Freeze: f}}}
 }
 
 // DecideUnfreeze ends a freeze.
@@ -114,7 +115,7 @@ func DecideUnfreeze(s *policy.State) decision.Decision {
 		return decision.Observef(reason.NothingToDo, 0, "the cluster is not frozen")
 	}
 	return decision.Decision{
-		Verdict: policy.Verdict{Kind: policy.Ended, Reason: reason.Unfrozen.Textf("the freeze by %s since %s has ended: "+
+		Verdict: record.Verdict{Kind: record.Ended, Reason: reason.Unfrozen.Textf("the freeze by %s since %s has ended: "+
 			"policies start mitigations again",
 			f.By, f.Since.UTC().Format(time.RFC3339))},
 		Changes: []policy.Change{&policy.EndFreeze{}},
@@ -132,7 +133,7 @@ func (*NoteRequest) IsRequest() {}
 // DecideNote never refuses.
 func DecideNote(r *NoteRequest) decision.Decision {
 	return decision.Decision{
-		Verdict: policy.Verdict{Kind: policy.Observed, Reason: reason.Unchanged.Textf("%s", r.Line)},
+		Verdict: record.Verdict{Kind: record.Observed, Reason: reason.Unchanged.Textf("%s", r.Line)},
 		Changes: []policy.Change{&policy.NoteDifferences{Lines: []string{r.Line}}},
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/decision"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // maxSerials limits the number of certificates that one request may revoke.
@@ -19,7 +20,7 @@ const maxSerials = 1000
 // RevokeCertificatesRequest revokes certificates of one identity. The caller must validate the
 // identity.
 type RevokeCertificatesRequest struct {
-	Identity policy.Principal `level:"4"`
+	Identity record.Principal `level:"4"`
 	Serials  []string         `level:"4"`
 }
 
@@ -36,7 +37,7 @@ func DecideRevokeCertificates(s *policy.State, r *RevokeCertificatesRequest, e p
 	var d decision.Decision
 	var added []string
 	for _, text := range r.Serials {
-		serial, ok := policy.ParseSerial(text)
+		serial, ok := record.ParseSerial(text)
 		if !ok {
 			vs.Add("serials", "write the serial number in hexadecimal, as tidegate pki list shows it", "%q is not a serial number", inventory.Clip(text))
 			return decision.RefuseMalformed(vs)
@@ -47,9 +48,9 @@ func DecideRevokeCertificates(s *policy.State, r *RevokeCertificatesRequest, e p
 		}
 	}
 	if len(added) == 0 {
-		return decision.Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Unchanged.Textf("these certificates of %s are already revoked", r.Identity)}}
+		return decision.Decision{Verdict: record.Verdict{Kind: record.Merged, Reason: reason.Unchanged.Textf("these certificates of %s are already revoked", r.Identity)}}
 	}
-	d.Verdict = policy.Verdict{Kind: policy.Ended, Reason: reason.CertificateRevoked.Textf("revoked %s of %s (serial %s)",
+	d.Verdict = record.Verdict{Kind: record.Ended, Reason: reason.CertificateRevoked.Textf("revoked %s of %s (serial %s)",
 		format.Plural(len(added), "certificate"), r.Identity, reason.List(added, strings.Clone))}
 	return d
 }
@@ -75,13 +76,13 @@ func DecideRevokeSignIns(s *policy.State, r *RevokeSignInsRequest, e policy.Entr
 		return decision.RefuseMalformed(vs)
 	}
 	recent := s.RecentSignInRevocations(e.At)
-	if recent >= policy.MaxRevocations {
+	if recent >= record.MaxRevocations {
 		return decision.Refusef(reason.SignInLimit,
 			"%d users were signed out in the last %s, and the maximum is %d: restart the nodes one by one, which ends all sign-ins",
-			recent, reason.Span(policy.SignInMemory), policy.MaxRevocations)
+			recent, reason.Span(record.SignInMemory), record.MaxRevocations)
 	}
 	return decision.Decision{
-		Verdict: policy.Verdict{Kind: policy.Ended, Reason: reason.SignInsRevoked.Textf("%s is signed out of the web UI on every node, and can sign in again", r.Name)},
+		Verdict: record.Verdict{Kind: record.Ended, Reason: reason.SignInsRevoked.Textf("%s is signed out of the web UI on every node, and can sign in again", r.Name)},
 		Changes: []policy.Change{&policy.RevokeSignIns{Name: strings.ToLower(r.Name)}},
 	}
 }
@@ -97,7 +98,7 @@ const maxCallsPerSecond = 100_000
 // CreateTokenRequest creates an API token that is valid for Lifetime.
 type CreateTokenRequest struct {
 	// Token supplies the fields Name, Role, Customer, Source, Person, PerSecond and Hash.
-	Token    policy.Token
+	Token    record.Token
 	Lifetime time.Duration
 }
 
@@ -111,7 +112,7 @@ func (*CreateTokenRequest) IsRequest() {}
 func (*RevokeTokenRequest) IsRequest() {}
 
 // checkTokenScope validates that the token's customer and detector fields suit its role.
-func checkTokenScope(vs *decision.Violations, s *policy.State, t *policy.Token) {
+func checkTokenScope(vs *decision.Violations, s *policy.State, t *record.Token) {
 	switch _, known := s.Customer(t.Customer); {
 	case t.Role != "customer" && t.Customer != "":
 		vs.Add("customer", "omit the customer, or set the role to customer", "a token of role %s cannot belong to a customer", inventory.Clip(t.Role))
@@ -141,8 +142,8 @@ func (r *CreateTokenRequest) validate(s *policy.State) []reason.Violation {
 			"%q is not a valid role for a token", inventory.Clip(t.Role))
 	}
 	checkTokenScope(&vs, s, t)
-	if r.Lifetime < inventory.ShortestLife || r.Lifetime > policy.MaxTokenLifetime {
-		vs.Add("lifetime", fmt.Sprintf("write a lifetime from %s to %s", reason.Span(inventory.ShortestLife), reason.Span(policy.MaxTokenLifetime)), "a token cannot be valid for %s", r.Lifetime)
+	if r.Lifetime < inventory.ShortestLife || r.Lifetime > record.MaxTokenLifetime {
+		vs.Add("lifetime", fmt.Sprintf("write a lifetime from %s to %s", reason.Span(inventory.ShortestLife), reason.Span(record.MaxTokenLifetime)), "a token cannot be valid for %s", r.Lifetime)
 	}
 	if t.Person != "" && !inventory.IsName(t.Person) {
 		vs.Add("person", "write the name as it appears in that person's certificate, without the role", "%q is not a valid name",
@@ -167,16 +168,16 @@ func DecideCreateToken(s *policy.State, r *CreateTokenRequest, e policy.Entry) d
 	if old, ok := s.Token(t.Name); ok {
 		return decision.Refusef(reason.TokenExists,
 			"token %s exists or existed recently: created by %s at %s, its name is reserved until %s; choose another name",
-			t.Name, old.By, old.Created.UTC().Format(time.RFC3339), policy.ForgottenAt(&old).UTC().Format(time.RFC3339))
+			t.Name, old.By, old.Created.UTC().Format(time.RFC3339), record.ForgottenAt(&old).UTC().Format(time.RFC3339))
 	}
 	for old := range s.Tokens() {
 		if old.Hash == t.Hash {
 			return decision.Refusef(reason.TokenExists, "token %s already has this hash: generate a new token", old.Name)
 		}
 	}
-	if s.TokenCount() >= policy.MaxTokens {
+	if s.TokenCount() >= record.MaxTokens {
 		return decision.Refusef(reason.TokenLimit, "%d tokens are stored, and the maximum is %d: an expired or revoked token is deleted after %s",
-			s.TokenCount(), policy.MaxTokens, reason.Span(policy.TokenMemory))
+			s.TokenCount(), record.MaxTokens, reason.Span(record.TokenMemory))
 	}
 	t.By = e.By
 	t.Reason = e.Reason
@@ -185,7 +186,7 @@ func DecideCreateToken(s *policy.State, r *CreateTokenRequest, e policy.Entry) d
 	t.Revoked = time.Time{}
 	t.RevokedBy = ""
 	return decision.Decision{
-		Verdict: policy.Verdict{Kind: policy.Mitigated, Reason: reason.TokenMade.Textf("token %s is valid until %s, for %s",
+		Verdict: record.Verdict{Kind: record.Mitigated, Reason: reason.TokenMade.Textf("token %s is valid until %s, for %s",
 			t.Name, t.Expires.UTC().Format(time.RFC3339), t.Principal())},
 		Changes: []policy.Change{&policy.PutToken{Token: t}},
 	}
@@ -201,13 +202,13 @@ func DecideRevokeToken(s *policy.State, r *RevokeTokenRequest) decision.Decision
 		return decision.Observef(reason.NothingToDo, 0, "token %s was revoked by %s at %s", t.Name, t.RevokedBy, t.Revoked.UTC().Format(time.RFC3339))
 	}
 	return decision.Decision{
-		Verdict: policy.Verdict{Kind: policy.Ended, Reason: reason.TokenRevoked.Textf("token %s of %s is revoked: calls with it are refused from now on", t.Name, t.Principal())},
+		Verdict: record.Verdict{Kind: record.Ended, Reason: reason.TokenRevoked.Textf("token %s of %s is revoked: calls with it are refused from now on", t.Name, t.Principal())},
 		Changes: []policy.Change{&policy.RevokeToken{Name: t.Name}},
 	}
 }
 
 // IsTokenHolder reports whether the named token was issued for the staff member p.
-func IsTokenHolder(s *policy.State, token string, p policy.Principal) bool {
+func IsTokenHolder(s *policy.State, token string, p record.Principal) bool {
 	t, ok := s.Token(token)
 	name, isPerson := decision.StaffName(p)
 	return ok && isPerson && strings.EqualFold(t.Person, name)
@@ -215,7 +216,7 @@ func IsTokenHolder(s *policy.State, token string, p policy.Principal) bool {
 
 // TokenCreator returns the principal that created the token with which p authenticated, or p itself
 // if it uses no token. It returns false if the token is no longer known.
-func TokenCreator(s *policy.State, p policy.Principal) (policy.Principal, bool) {
+func TokenCreator(s *policy.State, p record.Principal) (record.Principal, bool) {
 	name := p.Token()
 	if name == "" {
 		return p, true

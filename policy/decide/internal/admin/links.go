@@ -15,6 +15,7 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/links"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -81,12 +82,12 @@ func DecidePlanLinks(s *policy.State, r *PlanLinksRequest, e policy.Entry) decis
 		return decision.RefuseMalformed(vs)
 	}
 	if p.Owner == old.Owner && p.Deadline == old.Deadline && p.Notes == old.Notes && slices.Equal(p.MovesTo, old.MovesTo) {
-		return decision.Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Unchanged.Textf("the plan for customer %s is unchanged",
+		return decision.Decision{Verdict: record.Verdict{Kind: record.Merged, Reason: reason.Unchanged.Textf("the plan for customer %s is unchanged",
 			p.Customer)}}
 	}
 	text := linkPlanText(&p)
 	d := decision.Decision{
-		Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.LinksPlanned.Textf("customer %s: %s", p.Customer, text)},
+		Verdict: record.Verdict{Kind: record.Merged, Reason: reason.LinksPlanned.Textf("customer %s: %s", p.Customer, text)},
 		Changes: []policy.Change{&policy.PutLinkPlan{Plan: p}, &policy.NoteDifferences{Lines: []string{"LinkPlan/" + p.Customer + ": " + text}}},
 	}
 	for m := range s.ActiveOf(inventory.CustomerID(p.Customer)) {
@@ -224,14 +225,14 @@ func decideLinkBlockUpdate(s *policy.State, name string, e policy.Entry, change 
 	due := b.Due
 	text := change(&b)
 	if text == "" {
-		return decision.Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Unchanged.Textf("this is already recorded for block %s",
+		return decision.Decision{Verdict: record.Verdict{Kind: record.Merged, Reason: reason.Unchanged.Textf("this is already recorded for block %s",
 			name)}}
 	}
 	if b.Due != due {
 		b.Planned = links.Stamp{At: e.At, By: string(e.By), Why: e.Reason}
 	}
 	return decision.Decision{
-		Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.LinksPlanned.Textf("block %s %s", name, text)},
+		Verdict: record.Verdict{Kind: record.Merged, Reason: reason.LinksPlanned.Textf("block %s %s", name, text)},
 		Changes: []policy.Change{&policy.PutLinkBlock{Block: b}, &policy.NoteDifferences{Lines: []string{"LinkBlock/" + name + " " + text}}},
 	}
 }
@@ -268,7 +269,7 @@ func DecideReportLinks(s *policy.State, r *ReportLinksRequest, e policy.Entry) d
 		text = fmt.Sprintf("link usage of %s evaluated: %s changed", report.Day, format.Plural(c.Size(), "link"))
 	}
 	return decision.Decision{
-		Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Reason{Code: reason.LinksReported, Text: text}},
+		Verdict: record.Verdict{Kind: record.Merged, Reason: reason.Reason{Code: reason.LinksReported, Text: text}},
 		Changes: []policy.Change{&policy.NoteLinkDay{Change: c}},
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/links"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // QueueLettersRequest queues emails to customers about traffic from their link addresses. The
@@ -21,7 +22,7 @@ type QueueLettersRequest struct {
 	Customers []inventory.CustomerID `level:"3"`
 	// Block, if set, selects only customers with links in this protected block.
 	Block string `level:"3"`
-	// Again, if true, also selects customers that were emailed within the last policy.LetterPause
+	// Again, if true, also selects customers that were emailed within the last record.LetterPause
 	// days or have agreed on a renumbering deadline.
 	Again bool `level:"3"`
 	// Most is the maximum number of customers to email. Those whose links send the most traffic are
@@ -83,7 +84,7 @@ func letterFor(s *policy.State, customer *inventory.Customer, r *QueueLettersReq
 		here := r.Block == "" || link.Block == r.Block
 		inBlock, unresolved = inBlock || here, unresolved || link.Finding.Stage != links.StageClean
 		if here && link.Finding.Stage == links.StageSending {
-			l.Kind, l.bytes = policy.LetterFirst, l.bytes+link.Finding.Last.Bytes
+			l.Kind, l.bytes = record.LetterFirst, l.bytes+link.Finding.Last.Bytes
 		}
 	}
 	var last *links.Letter // last is the latest email that was sent or is queued.
@@ -92,12 +93,12 @@ func letterFor(s *policy.State, customer *inventory.Customer, r *QueueLettersReq
 			last = old
 		}
 	}
-	notified := last != nil && last.Kind != policy.LetterClean
+	notified := last != nil && last.Kind != record.LetterClean
 	switch {
 	case l.Kind != "" && notified:
-		l.Kind = policy.LetterReminder
+		l.Kind = record.LetterReminder
 	case l.Kind == "" && notified && !unresolved:
-		l.Kind = policy.LetterClean
+		l.Kind = record.LetterClean
 	}
 	if !inBlock || l.Kind == "" {
 		l.Kind = ""
@@ -118,8 +119,8 @@ func letterSkipReason(s *policy.State, l *LetterDue, last *links.Letter, again b
 		return "the customer has no mail address: call them"
 	case last != nil && !last.Queued.IsZero():
 		return "an email is already queued"
-	case again || l.Kind == policy.LetterClean:
-	case last != nil && today-last.Day < policy.LetterPause:
+	case again || l.Kind == record.LetterClean:
+	case last != nil && today-last.Day < record.LetterPause:
 		return fmt.Sprintf("the customer was already emailed on %s", last.Day)
 	case deadline >= today:
 		return fmt.Sprintf("the customer plans to finish renumbering by %s", deadline)
@@ -139,7 +140,7 @@ func DecideQueueLetters(s *policy.State, r *QueueLettersRequest, e policy.Entry)
 	if len(due) == 0 {
 		return decision.Observef(reason.NothingToDo, 0, "no email is due")
 	}
-	d.Verdict = policy.Verdict{Kind: policy.Merged, Reason: reason.LettersQueued.Textf("emails to %s are queued",
+	d.Verdict = record.Verdict{Kind: record.Merged, Reason: reason.LettersQueued.Textf("emails to %s are queued",
 		format.Plural(len(due), "customer"))}
 	return d
 }
@@ -160,13 +161,13 @@ func letterDeliveryChanges(s *policy.State, done []links.Letter) []policy.Change
 // MailedRequest records the delivery results of emails. The leader submits it, usually for many
 // emails at once.
 type MailedRequest struct {
-	Mails []policy.Mailed `level:"3"`
+	Mails []record.Mailed `level:"3"`
 	// Letters holds emails about link addresses. Their Queued field is ignored.
 	Letters []links.Letter `level:"3"`
 	// Attack, if set, is an attack on a link address, to be recorded and reported to the customer.
 	Attack links.Attack `level:"4"`
 
-	Alerts []policy.MailedAlert `level:"6"` // alerts emailed to staff
+	Alerts []record.MailedAlert `level:"6"` // alerts emailed to staff
 }
 
 // IsRequest marks the type as a request.
@@ -177,7 +178,7 @@ func (*MailedRequest) IsRequest() {}
 func RecordDelivery(s *policy.State, r *MailedRequest) decision.Decision {
 	var d decision.Decision
 	for _, m := range r.Mails {
-		if slices.ContainsFunc(m.Notices, func(k policy.NoticeKey) bool { return noticeIsUnsent(s, k, m.Address) }) {
+		if slices.ContainsFunc(m.Notices, func(k record.NoticeKey) bool { return noticeIsUnsent(s, k, m.Address) }) {
 			d.Changes = append(d.Changes, &policy.NoteMailed{Mailed: m})
 		}
 	}
@@ -191,13 +192,13 @@ func RecordDelivery(s *policy.State, r *MailedRequest) decision.Decision {
 	if len(d.Changes) == 0 {
 		return decision.Observef(reason.NothingToDo, 0, "no queued notice matches these emails")
 	}
-	d.Verdict = policy.Verdict{Kind: policy.Merged, Reason: reason.Mailed.Textf("the delivery status of %s is recorded",
+	d.Verdict = record.Verdict{Kind: record.Merged, Reason: reason.Mailed.Textf("the delivery status of %s is recorded",
 		format.Plural(len(d.Changes), "email"))}
 	return d
 }
 
 // noticeIsUnsent reports whether the notice with key k exists and has not yet been sent to address.
-func noticeIsUnsent(s *policy.State, k policy.NoticeKey, address string) bool {
+func noticeIsUnsent(s *policy.State, k record.NoticeKey, address string) bool {
 	m, ok := s.Mitigation(k.Mitigation)
-	return ok && slices.ContainsFunc(m.Notices, func(n policy.Notice) bool { return n.HasKey(k) && !slices.Contains(n.Told, address) })
+	return ok && slices.ContainsFunc(m.Notices, func(n record.Notice) bool { return n.HasKey(k) && !slices.Contains(n.Told, address) })
 }

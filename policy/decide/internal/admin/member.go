@@ -11,20 +11,21 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/lifecycle"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // JoinRequest adds a node to the cluster. The caller must already have contacted the node.
-type JoinRequest struct{ Member policy.Member } // only the name and addresses are used
+type JoinRequest struct{ Member record.Member } // only the name and addresses are used
 
 // RecordRequest stores the configured members in a State that does not list any yet, or updates the
 // addresses of a cluster's only member.
-type RecordRequest struct{ Members []policy.Member }
+type RecordRequest struct{ Members []record.Member }
 
 // RemoveRequest removes a member from the cluster.
 type RemoveRequest struct {
 	Name string
 	// Voters lists all current raft voters. The leader fills it in.
-	Voters []policy.Voter `json:"-"`
+	Voters []record.Voter `json:"-"`
 }
 
 // MoveLeaderRequest transfers raft leadership to another member.
@@ -32,7 +33,7 @@ type MoveLeaderRequest struct {
 	// The field To names the new leader. If it is empty, any eligible member may take over.
 	To string
 	// Voters lists all current raft voters. The leader fills it in.
-	Voters []policy.Voter `json:"-"`
+	Voters []record.Voter `json:"-"`
 }
 
 // IsRequest marks the type as a request.
@@ -66,17 +67,17 @@ func DecideMembership(s *policy.State, r decision.Request) (decision.Decision, b
 }
 
 func decideRecordMembers(s *policy.State, r *RecordRequest) decision.Decision {
-	d := decision.Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Unchanged.Textf("the members are already recorded")}}
+	d := decision.Decision{Verdict: record.Verdict{Kind: record.Merged, Reason: reason.Unchanged.Textf("the members are already recorded")}}
 	if s.MemberCount() > 0 && (len(r.Members) != 1 || !s.Moved(r.Members[0])) {
 		return d
 	}
 	for _, m := range r.Members {
-		d.Changes = append(d.Changes, &policy.PutMember{Member: policy.Member{Name: m.Name, RaftAddress: m.RaftAddress, APIAddress: m.APIAddress}})
+		d.Changes = append(d.Changes, &policy.PutMember{Member: record.Member{Name: m.Name, RaftAddress: m.RaftAddress, APIAddress: m.APIAddress}})
 	}
 	return d
 }
 
-func decideJoin(s *policy.State, m *policy.Member) decision.Decision {
+func decideJoin(s *policy.State, m *record.Member) decision.Decision {
 	var vs decision.Violations
 	if !inventory.IsName(m.Name) {
 		vs.Add("name", "use only letters, digits, dots, dashes and underscores", "%q is not a valid name", inventory.Clip(m.Name))
@@ -90,21 +91,21 @@ func decideJoin(s *policy.State, m *policy.Member) decision.Decision {
 	for old := range s.Members() {
 		switch {
 		case old.Name == m.Name && old.RaftAddress == m.RaftAddress && old.APIAddress == m.APIAddress:
-			return decision.Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Unchanged.Textf(
+			return decision.Decision{Verdict: record.Verdict{Kind: record.Merged, Reason: reason.Unchanged.Textf(
 				"%s is already a member with these addresses", m.Name)}}
 		case old.Name != m.Name && (old.RaftAddress == m.RaftAddress || old.APIAddress == m.APIAddress):
 			return decision.Refusef(reason.MemberExists, "%s already uses the address %s or %s: give %s addresses of its own, or remove %s first",
 				old.Name, m.RaftAddress, m.APIAddress, m.Name, old.Name)
 		}
 	}
-	if old, known := s.Member(m.Name); (!known || !old.Removed.IsZero()) && s.MemberCount() >= policy.MaxMembers {
+	if old, known := s.Member(m.Name); (!known || !old.Removed.IsZero()) && s.MemberCount() >= record.MaxMembers {
 		return decision.Refusef(reason.MemberLimit, "the cluster has %d members, and the maximum is %d: remove one first",
-			s.MemberCount(), policy.MaxMembers)
+			s.MemberCount(), record.MaxMembers)
 	}
 	return decision.Decision{
-		Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.MemberJoins.Textf("%s is a member now: "+
+		Verdict: record.Verdict{Kind: record.Merged, Reason: reason.MemberJoins.Textf("%s is a member now: "+
 			"it receives the log, announces the same routes as the other nodes, and votes once it has caught up", m.Name)},
-		Changes: []policy.Change{&policy.PutMember{Member: policy.Member{Name: m.Name, RaftAddress: m.RaftAddress, APIAddress: m.APIAddress}}},
+		Changes: []policy.Change{&policy.PutMember{Member: record.Member{Name: m.Name, RaftAddress: m.RaftAddress, APIAddress: m.APIAddress}}},
 	}
 }
 
@@ -153,7 +154,7 @@ func decideRemoveMember(s *policy.State, r *RemoveRequest) decision.Decision {
 		text += "; the cluster now loses its quorum if any of them fails"
 	}
 	return decision.Decision{
-		Verdict: policy.Verdict{Kind: policy.Ended, Reason: reason.Reason{Code: reason.MemberRemoved, Text: text}},
+		Verdict: record.Verdict{Kind: record.Ended, Reason: reason.Reason{Code: reason.MemberRemoved, Text: text}},
 		Changes: []policy.Change{&policy.RemoveMember{Name: m.Name}},
 	}
 }
@@ -216,7 +217,7 @@ func decideMoveLeader(s *policy.State, r *MoveLeaderRequest) decision.Decision {
 		to = "another member"
 	}
 	return decision.Decision{
-		Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Reason{Code: reason.LeaderMoves, Text: "leadership is being transferred to " + to}},
+		Verdict: record.Verdict{Kind: record.Merged, Reason: reason.Reason{Code: reason.LeaderMoves, Text: "leadership is being transferred to " + to}},
 		Changes: []policy.Change{&policy.MoveLeader{To: r.To}},
 	}
 }
@@ -233,11 +234,11 @@ func decideFinalize(s *policy.State, r *FinalizeRequest) decision.Decision {
 	case r.Level > policy.LevelMax || r.Level < policy.LevelMin:
 		return decision.Refusef(reason.Level, "this version supports cluster levels %d to %d, not %d", policy.LevelMin, policy.LevelMax, r.Level)
 	case r.Level <= s.Level():
-		return decision.Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Unchanged.Textf("the cluster is already at level %d",
+		return decision.Decision{Verdict: record.Verdict{Kind: record.Merged, Reason: reason.Unchanged.Textf("the cluster is already at level %d",
 			s.Level())}}
 	}
 	d := decision.Decision{
-		Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Finalized.Textf("the cluster is at level %d from now on: "+
+		Verdict: record.Verdict{Kind: record.Merged, Reason: reason.Finalized.Textf("the cluster is at level %d from now on: "+
 			"versions that do not support this level can no longer be members", r.Level)},
 		Changes: []policy.Change{&policy.PutLevel{Level: r.Level}},
 	}
@@ -247,7 +248,7 @@ func decideFinalize(s *policy.State, r *FinalizeRequest) decision.Decision {
 	d.Changes = append(d.Changes, lifecycle.MarkLegacyConfidence(s)...)
 	if marks, ids := lifecycle.MarkUncomposed(s); len(ids) > 0 {
 		d.Changes = append(d.Changes, marks...)
-		d.Verdict.Reason.Text += fmt.Sprintf("; %s overlap, and keep their current rules", policy.MitigationList(ids))
+		d.Verdict.Reason.Text += fmt.Sprintf("; %s overlap, and keep their current rules", record.MitigationList(ids))
 	}
 	return d
 }

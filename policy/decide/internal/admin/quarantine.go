@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/lifecycle"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // MaxQuarantines limits the number of detectors that are quarantined at the same time.
@@ -50,7 +51,7 @@ func DecideQuarantine(s *policy.State, r *QuarantineRequest, e policy.Entry) dec
 		return decision.Refusef(reason.MitigationLimit, "%d detectors are in quarantine, and the maximum is %d: release some detectors first",
 			s.QuarantineCount(), MaxQuarantines)
 	}
-	q := policy.Quarantine{Source: r.Source, By: e.By, Reason: e.Reason, Since: e.At, Automatic: r.Automatic}
+	q := record.Quarantine{Source: r.Source, By: e.By, Reason: e.Reason, Since: e.At, Automatic: r.Automatic}
 	if r.Duration > 0 {
 		q.Until = e.At.Add(r.Duration)
 	}
@@ -65,7 +66,7 @@ func DecideQuarantine(s *policy.State, r *QuarantineRequest, e policy.Entry) dec
 		text += fmt.Sprintf("; Caution: no detector of that name is known from any document or signal: "+
 			"if it is misspelt, release %s and quarantine the right one", r.Source)
 	}
-	return decision.Decision{Verdict: policy.Verdict{Kind: policy.Mitigated, Reason: reason.Reason{Code: reason.SourceQuarantined, Text: text}}, Changes: []policy.Change{&policy.PutQuarantine{Quarantine: q}}}
+	return decision.Decision{Verdict: record.Verdict{Kind: record.Mitigated, Reason: reason.Reason{Code: reason.SourceQuarantined, Text: text}}, Changes: []policy.Change{&policy.PutQuarantine{Quarantine: q}}}
 }
 
 // isKnownDetector reports whether the detector has a document or a recorded attack.
@@ -81,7 +82,7 @@ func DecideReleaseDetector(s *policy.State, r *ReleaseRequest) decision.Decision
 		return decision.Observef(reason.NothingToDo, 0, "%q is not in quarantine", inventory.Clip(r.Source))
 	}
 	return decision.Decision{
-		Verdict: policy.Verdict{Kind: policy.Ended, Reason: reason.SourceReleased.Textf("%s is released, and its signals count again: "+
+		Verdict: record.Verdict{Kind: record.Ended, Reason: reason.SourceReleased.Textf("%s is released, and its signals count again: "+
 			"the quarantine by %s since %s has ended",
 			q.Source, q.By, q.Since.UTC().Format(time.RFC3339))},
 		Changes: []policy.Change{&policy.EndQuarantine{Source: q.Source}},

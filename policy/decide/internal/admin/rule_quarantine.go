@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/lifecycle"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 const (
@@ -56,7 +57,7 @@ func DecideQuarantineRule(s *policy.State, r *QuarantineRuleRequest, e policy.En
 	if len(vs) > 0 {
 		return decision.RefuseMalformed(vs)
 	}
-	if !policy.BlamesRule(r.Said) {
+	if !record.BlamesRule(r.Said) {
 		return decision.Observef(reason.NothingToDo, 0, "%s ended its session for a reason unrelated to any rule (%s)",
 			r.Router, inventory.Clip(r.Said))
 	}
@@ -79,15 +80,15 @@ func DecideQuarantineRule(s *policy.State, r *QuarantineRuleRequest, e policy.En
 	route := routeText(claims[0])
 	text := fmt.Sprintf("%s ended its session after the rule %s, and again when it was tried alone (%s): all nodes quarantine it at that router until %s, or until "+
 		"tidegate rules release %s", u.Router, route, u.Said, u.Until.UTC().Format(time.RFC3339), u.Router)
-	d.Verdict = policy.Verdict{Kind: policy.Mitigated, Mitigation: claims[0].Mitigation.ID, Reason: reason.Reason{Code: reason.RuleQuarantined, Text: text}}
+	d.Verdict = record.Verdict{Kind: record.Mitigated, Mitigation: claims[0].Mitigation.ID, Reason: reason.Reason{Code: reason.RuleQuarantined, Text: text}}
 	d.Changes = append(d.Changes, &policy.PutQuarantinedRule{Rule: u})
-	addEventToOwners(&d, s, claims, policy.Event{At: e.At, What: policy.EventKeptOff, By: e.By, Code: reason.RuleQuarantined, Text: text})
+	addEventToOwners(&d, s, claims, record.Event{At: e.At, What: record.EventKeptOff, By: e.By, Code: reason.RuleQuarantined, Text: text})
 	return d
 }
 
 // claimsAt returns the claims to the route with key k at the named router. The route may be a split
 // or merged rule that only a provider receives.
-func claimsAt(s *policy.State, router string, k flowspec.Key) []policy.Claim {
+func claimsAt(s *policy.State, router string, k flowspec.Key) []record.Claim {
 	if claims := s.Claims(k); len(claims) > 0 {
 		return claims
 	}
@@ -96,7 +97,7 @@ func claimsAt(s *policy.State, router string, k flowspec.Key) []policy.Claim {
 
 // endFailedTrials ends the mitigations in claims whose canary is the router that rejected the
 // route, and returns their number.
-func endFailedTrials(d *decision.Decision, claims []policy.Claim, req *QuarantineRuleRequest, e policy.Entry) int {
+func endFailedTrials(d *decision.Decision, claims []record.Claim, req *QuarantineRuleRequest, e policy.Entry) int {
 	n := 0
 	for _, o := range claims {
 		if o.Mitigation.Canary.Router == req.Router {
@@ -109,9 +110,9 @@ func endFailedTrials(d *decision.Decision, claims []policy.Claim, req *Quarantin
 
 // addEventToOwners adds ev to the history of each mitigation in claims that the decision has not
 // already changed or ended.
-func addEventToOwners(d *decision.Decision, s *policy.State, claims []policy.Claim, ev policy.Event) {
+func addEventToOwners(d *decision.Decision, s *policy.State, claims []record.Claim, ev record.Event) {
 	for _, o := range claims {
-		if slices.ContainsFunc(d.Mitigations, func(m *policy.Mitigation) bool { return m.ID == o.Mitigation.ID }) {
+		if slices.ContainsFunc(d.Mitigations, func(m *record.Mitigation) bool { return m.ID == o.Mitigation.ID }) {
 			continue
 		}
 		// The claim may refer to an earlier escalation step that is still in force, so look up the
@@ -125,7 +126,7 @@ func addEventToOwners(d *decision.Decision, s *policy.State, claims []policy.Cla
 }
 
 // routeText formats the route of a claim for use in a message.
-func routeText(c policy.Claim) string {
+func routeText(c record.Claim) string {
 	switch c.Mitigation.Action.RouteKind() {
 	case wanted.RTBH:
 		return fmt.Sprintf("rtbh %s", c.Rule.Match.Components[0].Prefix)
@@ -144,7 +145,7 @@ func DecideReleaseRules(s *policy.State, r *ReleaseRulesRequest, e policy.Entry)
 		return decision.RefuseMalformed(vs)
 	}
 	d := decision.Decision{}
-	updated := map[policy.MitigationID]*policy.Mitigation{}
+	updated := map[record.MitigationID]*record.Mitigation{}
 	n := 0
 	for u := range s.AllQuarantinedRules() {
 		if u.Router != r.Router || r.Key != "" && u.Key != r.Key {
@@ -159,7 +160,7 @@ func DecideReleaseRules(s *policy.State, r *ReleaseRulesRequest, e policy.Entry)
 				// full record.
 				whole, _ := s.Mitigation(o.Mitigation.ID)
 				cp := *whole
-				cp.AddEvent(policy.Event{At: e.At, What: policy.EventLetIn, By: e.By, Code: reason.RuleReleased, Text: fmt.Sprintf("%s receives its quarantined rules again: %s", u.Router, e.Reason)})
+				cp.AddEvent(record.Event{At: e.At, What: record.EventLetIn, By: e.By, Code: reason.RuleReleased, Text: fmt.Sprintf("%s receives its quarantined rules again: %s", u.Router, e.Reason)})
 				updated[o.Mitigation.ID] = &cp
 				d.Mitigations = append(d.Mitigations, &cp)
 				d.Changes = append(d.Changes, &policy.PutMitigation{Mitigation: &cp})
@@ -170,7 +171,7 @@ func DecideReleaseRules(s *policy.State, r *ReleaseRulesRequest, e policy.Entry)
 		return decision.Observef(reason.NothingToDo, 0, "the cluster has quarantined no rule at %s; "+
 			"tidegate rules --router %s shows the rules that a node has quarantined locally", r.Router, r.Router)
 	}
-	d.Verdict = policy.Verdict{Kind: policy.Ended, Reason: reason.RuleReleased.Textf("%s receives its quarantined rules again: %s; "+
+	d.Verdict = record.Verdict{Kind: record.Ended, Reason: reason.RuleReleased.Textf("%s receives its quarantined rules again: %s; "+
 		"if a rule resets the session, that rule is quarantined again", r.Router, format.Plural(n, "rule"))}
 	return d
 }

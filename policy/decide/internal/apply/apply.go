@@ -19,6 +19,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/lifecycle"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -35,7 +36,7 @@ func Decide(s *policy.State, r *Request, e policy.Entry) decision.Decision {
 		validated = ValidateApply(s, r)
 	}
 	d := validated.Decide(s, r, e)
-	if d.Verdict.Kind != policy.Mitigated {
+	if d.Verdict.Kind != record.Mitigated {
 		return d
 	}
 	weakenings := validated.WeakenedApprovals()
@@ -53,7 +54,7 @@ func Decide(s *policy.State, r *Request, e policy.Entry) decision.Decision {
 	if need.Code == "" {
 		return WithObsoleteAppliesClosed(d, s, validated.Precomputed, 0, e)
 	}
-	o := policy.PendingRequest{Kind: policy.OrderApply, Documents: r.Documents, Prune: r.Prune, Deletes: r.Deletes, Effect: ApprovalScope(d.Plan)}
+	o := record.PendingRequest{Kind: record.OrderApply, Documents: r.Documents, Prune: r.Prune, Deletes: r.Deletes, Effect: ApprovalScope(d.Plan)}
 	if !r.BreakGlass {
 		hint := lifecycle.BreakGlassHint(&o)
 		if len(weakenings) > 0 {
@@ -95,13 +96,13 @@ func countWithdrawals(d *decision.Decision, s *policy.State) int {
 		customer := after[m.Customer]
 		removed := slices.Contains(d.Plan.Removed, inventory.DocumentRef{Kind: inventory.KindCustomer, Name: string(m.Customer)})
 		upstreamChanged := slices.ContainsFunc(m.Action.Upstream(), func(name string) bool {
-			ref := inventory.DocumentRef{Kind: inventory.KindUpstream, Name: policy.ProviderOf(name)}
+			ref := inventory.DocumentRef{Kind: inventory.KindUpstream, Name: record.ProviderOf(name)}
 			return slices.Contains(d.Plan.Removed, ref) || slices.Contains(d.Plan.Changed, ref)
 		})
 		optedOut := customer != nil && customer.Mitigation == inventory.ConsentNone
 		lostPrefixes := customer != nil && !space.Covered(space.Fewest(m.Cut.Pieces), space.Fewest(customer.Official))
 		customerChanged := removed || optedOut || lostPrefixes
-		if m.Phase != policy.Pending && (customerChanged || upstreamChanged) {
+		if m.Phase != record.Pending && (customerChanged || upstreamChanged) {
 			n++
 		}
 	}
@@ -125,7 +126,7 @@ func (a *applyOperation) verdictSummary() string {
 		text += fmt.Sprintf("; more traffic passes than before: %s", reason.List(p.GivesUp, strings.Clone))
 	}
 	if n := len(p.Unenforced); n > 0 {
-		text += fmt.Sprintf("; %s %s left without any router: nothing enforces %s", policy.MitigationList(p.Unenforced), reason.Choose(n, "is", "are"),
+		text += fmt.Sprintf("; %s %s left without any router: nothing enforces %s", record.MitigationList(p.Unenforced), reason.Choose(n, "is", "are"),
 			reason.Choose(n, "it", "them"))
 	}
 	if len(p.Resets) > 0 {
@@ -308,7 +309,7 @@ func (a *applyOperation) indexChanges() {
 
 // affectsMitigation reports whether m must be recomputed, because the document changes may narrow
 // it or change the owner or protection of its targets.
-func (a *applyOperation) affectsMitigation(m *policy.Mitigation) bool {
+func (a *applyOperation) affectsMitigation(m *record.Mitigation) bool {
 	if a.removedCustomers[m.Customer] || a.optedOut[m.Customer] || slices.ContainsFunc(m.Targets, a.changedSpace.OverlapsPrefix) {
 		return true
 	}

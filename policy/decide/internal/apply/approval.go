@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/lifecycle"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -180,8 +181,8 @@ func widenedAutomation(s *policy.State, doc inventory.Document) []string {
 }
 
 // ApprovalScope summarises the plan as the counts that an approval covers.
-func ApprovalScope(p *decision.ApplyPlan) policy.RequestScope {
-	return policy.RequestScope{
+func ApprovalScope(p *decision.ApplyPlan) record.RequestScope {
+	return record.RequestScope{
 		Ended: len(p.Ended), Added: len(p.Added), Changed: len(p.Changed), Removed: len(p.Removed), Removals: len(p.LinksRemoved) + nonLinkRemovalCount(p),
 	}
 }
@@ -194,14 +195,14 @@ func nonLinkRemovalCount(p *decision.ApplyPlan) int {
 
 // ObsoleteReason explains why the pending request o would no longer change anything. It returns ""
 // if it still would.
-func ObsoleteReason(o *policy.PendingRequest, s *policy.State) string {
-	if o.Kind == policy.OrderApply {
+func ObsoleteReason(o *record.PendingRequest, s *policy.State) string {
+	if o.Kind == record.OrderApply {
 		if a := newApplyOperation(s, &Request{Documents: o.Documents, Prune: o.Prune, Deletes: o.Deletes}); len(a.changes) > 0 {
 			return ""
 		}
 		return "nothing is left to do: the documents already match the request"
 	}
-	if o.NothingToWithdraw(s) {
+	if s.NothingToWithdraw(o) {
 		return "nothing is left to do: all mitigations in the request have ended"
 	}
 	return ""
@@ -210,8 +211,8 @@ func ObsoleteReason(o *policy.PendingRequest, s *policy.State) string {
 // WithObsoleteAppliesClosed adds changes to d that close the pending applies which would have no
 // effect after the document changes in d, and returns the result. It skips the request whose ID is
 // the argument except.
-func WithObsoleteAppliesClosed(d decision.Decision, s *policy.State, precomputed *policy.Precomputed, except policy.ApprovalID, e policy.Entry) decision.Decision {
-	if s.OpenOrderCount() == 0 || d.Verdict.Kind != policy.Mitigated || len(d.Changes) == 0 {
+func WithObsoleteAppliesClosed(d decision.Decision, s *policy.State, precomputed *policy.Precomputed, except record.ApprovalID, e policy.Entry) decision.Decision {
+	if s.OpenOrderCount() == 0 || d.Verdict.Kind != record.Mitigated || len(d.Changes) == 0 {
 		return d
 	}
 	after, err := s.Apply(policy.Entry{Index: s.Index() + 1, At: e.At, By: e.By, Reason: e.Reason, Precomputed: precomputed}, d.Changes)
@@ -219,11 +220,11 @@ func WithObsoleteAppliesClosed(d decision.Decision, s *policy.State, precomputed
 		return decision.Refusef(reason.Internal, "cannot evaluate the documents: %v", err)
 	}
 	for o := range s.OpenOrders() {
-		if o.Kind != policy.OrderApply || o.ID == except {
+		if o.Kind != record.OrderApply || o.ID == except {
 			continue
 		}
 		if why := ObsoleteReason(o, after); why != "" {
-			d.Changes = append(d.Changes, lifecycle.CloseRequest(*o, policy.OrderLapsed, why, e))
+			d.Changes = append(d.Changes, lifecycle.CloseRequest(*o, record.OrderLapsed, why, e))
 		}
 	}
 	return d

@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/draft"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // ValidatedApply holds the part of an Request's evaluation that depends only on documents,
@@ -71,7 +72,7 @@ func ValidateApply(s *policy.State, r *Request) *ValidatedApply {
 	about := slices.Concat(j.plan.Added, j.plan.Changed, j.plan.Unchanged, j.plan.Removed)
 	if len(j.changes) == 0 {
 		j.plan.Cautions = s.Cautions(about)
-		return refuse(decision.Decision{Plan: &j.plan, Verdict: policy.Verdict{Kind: policy.Merged, Reason: reason.Unchanged.Textf("%s", unchangedText(len(j.plan.Unchanged)))}})
+		return refuse(decision.Decision{Plan: &j.plan, Verdict: record.Verdict{Kind: record.Merged, Reason: reason.Unchanged.Textf("%s", unchangedText(len(j.plan.Unchanged)))}})
 	}
 	// Every decision that reuses this validation appends its own changes, so the slice must have no
 	// spare capacity.
@@ -119,7 +120,7 @@ func (j *ValidatedApply) Decide(s *policy.State, r *Request, e policy.Entry) dec
 		return decision.Refusef(reason.Internal, "cannot move mitigations off scrubbers: %v", err)
 	}
 	if m, p, short := draft.FindTooWideBlackhole(after); short && s.Safeguards() != after.Safeguards() {
-		return decision.Decision{Plan: &a.plan, Verdict: policy.Verdict{Kind: policy.Refused, Reason: reason.RTBHTooWide.Textf(
+		return decision.Decision{Plan: &a.plan, Verdict: record.Verdict{Kind: record.Refused, Reason: reason.RTBHTooWide.Textf(
 			"M%d blackholes %s, which is wider than the new safeguards permit: withdraw it first, or leave shortest_rtbh unchanged", m.ID, p)}}
 	}
 	refusal := checkChangedRouters(budget, a.changedRouters)
@@ -130,11 +131,11 @@ func (j *ValidatedApply) Decide(s *policy.State, r *Request, e policy.Entry) dec
 		refusal = recomputed.checkUpstreamLimits()
 	}
 	if refusal.Code != "" {
-		return decision.Decision{Plan: &a.plan, Verdict: policy.Verdict{Kind: policy.Refused, Reason: refusal}}
+		return decision.Decision{Plan: &a.plan, Verdict: record.Verdict{Kind: record.Refused, Reason: refusal}}
 	}
 	a.findUnenforced(s, after)
 	d.Changes = append(d.Changes, auditDifferences(&a.plan))
-	d.Verdict = policy.Verdict{Kind: policy.Mitigated, Reason: reason.Applied.Textf("%s", a.verdictSummary())}
+	d.Verdict = record.Verdict{Kind: record.Mitigated, Reason: reason.Applied.Textf("%s", a.verdictSummary())}
 	if replaced := a.forecastReplacements(after, e); len(replaced) > 0 {
 		a.plan.Cautions = slices.Concat(a.plan.Cautions, replaced)
 		d.Verdict.Reason.Text += "; " + reason.List(replaced, func(s string) string { return s })

@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/lifecycle"
 	"github.com/tidegate/tidegate/policy/decide/internal/selection"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // maxForecasts limits the number of mitigations that a plan's forecast lists individually.
@@ -34,7 +35,7 @@ func (a *applyOperation) forecastReplacements(after *policy.State, e policy.Entr
 			// deployments.
 			continue
 		}
-		if m.Origin != policy.FromPolicy || m.Phase != policy.Active || slices.Contains(a.plan.Ended, m.ID) {
+		if m.Origin != record.FromPolicy || m.Phase != record.Active || slices.Contains(a.plan.Ended, m.ID) {
 			continue
 		}
 		for _, cause := range m.Causes {
@@ -60,7 +61,7 @@ func sameSelectors(before, after *policy.State, id inventory.CustomerID) bool {
 
 // forecastNextReport describes how the next report of the attack that the argument cause identifies
 // will affect m after the apply. It returns "" if the apply makes no difference.
-func forecastNextReport(m *policy.Mitigation, before, after *policy.State, cause policy.Cause, e policy.Entry) string {
+func forecastNextReport(m *record.Mitigation, before, after *policy.State, cause record.Cause, e policy.Entry) string {
 	att, known := before.Attack(cause.Source, cause.AttackID)
 	if !known || len(att.Targets) == 0 {
 		return ""
@@ -101,7 +102,7 @@ func forecastNextReport(m *policy.Mitigation, before, after *policy.State, cause
 
 // possiblePolicies returns the policies that may select the attack, in evaluation order. The log
 // does not record an attack's rates or hints, so conditions on them are assumed to be met.
-func possiblePolicies(m *policy.Mitigation, s *policy.State, att *policy.Attack, e policy.Entry) []*inventory.Policy {
+func possiblePolicies(m *record.Mitigation, s *policy.State, att *record.Attack, e policy.Entry) []*inventory.Policy {
 	customer, known := s.CustomerOrUnassigned(m.Customer)
 	index := selection.CompiledPoliciesOf(s).ByVector[att.Vector]
 	if !known || index == nil {

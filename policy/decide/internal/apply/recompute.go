@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/draft"
 	"github.com/tidegate/tidegate/policy/decide/internal/lifecycle"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -44,14 +45,14 @@ type recomputation struct {
 	budget  *lifecycle.RouterBudget
 	e       policy.Entry
 	results []*recomputedMitigation
-	byID    map[policy.MitigationID]*recomputedMitigation
+	byID    map[record.MitigationID]*recomputedMitigation
 }
 
 // recomputedMitigation holds the result of recomputing one mitigation.
 type recomputedMitigation struct {
 	// original is the stored mitigation. updated is an unshared copy that may be modified.
-	original, updated *policy.Mitigation
-	endCause          policy.EndCause // empty if the mitigation continues
+	original, updated *record.Mitigation
+	endCause          record.EndCause // empty if the mitigation continues
 	endNote           string          // explanation of endCause
 	// eventTexts holds the descriptions of the changes, for the mitigation's history.
 	eventTexts []string
@@ -67,14 +68,14 @@ type recomputedMitigation struct {
 
 // keepsFlowSpecRules reports whether m is announced, is not ended by the apply, and still has a
 // FlowSpec action.
-func (r *recomputation) keepsFlowSpecRules(m *policy.Mitigation) bool {
+func (r *recomputation) keepsFlowSpecRules(m *record.Mitigation) bool {
 	o := r.byID[m.ID]
 	ended := o != nil && o.endCause != ""
 	return !ended && m.Announced() && r.currentVersion(m).Action.RouteKind() == wanted.FlowSpec
 }
 
 // currentVersion returns m with the changes that the recomputation has made so far.
-func (r *recomputation) currentVersion(m *policy.Mitigation) *policy.Mitigation {
+func (r *recomputation) currentVersion(m *record.Mitigation) *record.Mitigation {
 	if o := r.byID[m.ID]; o != nil {
 		return o.updated
 	}
@@ -96,7 +97,7 @@ func (a *applyOperation) recomputeMitigations(after *policy.State, e policy.Entr
 // recomputeWithDepthLimit recomputes the affected mitigations. A destination may be dropped if its
 // prefix is more than depth bits longer than that of the mitigation's largest destination.
 func (a *applyOperation) recomputeWithDepthLimit(after *policy.State, depth int, e policy.Entry) *recomputation {
-	r := &recomputation{applyOperation: a, after: after, budget: lifecycle.NewRouterBudget(after, depth), e: e, byID: map[policy.MitigationID]*recomputedMitigation{}}
+	r := &recomputation{applyOperation: a, after: after, budget: lifecycle.NewRouterBudget(after, depth), e: e, byID: map[record.MitigationID]*recomputedMitigation{}}
 	for m := range a.base.Active() {
 		if a.affectsMitigation(m) {
 			r.recomputeMitigation(m, r.budget)
@@ -112,7 +113,7 @@ func (a *applyOperation) recomputeWithDepthLimit(after *policy.State, depth int,
 }
 
 // resultFor returns the result for m. On first use it creates one that leaves m unchanged.
-func (r *recomputation) resultFor(m *policy.Mitigation) *recomputedMitigation {
+func (r *recomputation) resultFor(m *record.Mitigation) *recomputedMitigation {
 	o := r.byID[m.ID]
 	if o == nil {
 		cp := *m
@@ -124,13 +125,13 @@ func (r *recomputation) resultFor(m *policy.Mitigation) *recomputedMitigation {
 
 // recomputeMitigation recomputes the destinations, matches and rules of m under the new documents.
 // If m cannot continue, it reverts m to an earlier escalation step where possible, or ends it.
-func (r *recomputation) recomputeMitigation(m *policy.Mitigation, b *lifecycle.RouterBudget) {
+func (r *recomputation) recomputeMitigation(m *record.Mitigation, b *lifecycle.RouterBudget) {
 	switch {
 	case r.removedCustomers[m.Customer]:
-		r.endMitigation(m, b, policy.EndNothingLeft, fmt.Sprintf("customer %s was removed", m.Customer))
+		r.endMitigation(m, b, record.EndNothingLeft, fmt.Sprintf("customer %s was removed", m.Customer))
 		return
 	case r.optedOut[m.Customer]: // The attacks remain recorded, as after any withdrawal.
-		r.endMitigation(m, b, policy.EndWithdrawn, fmt.Sprintf("customer %s has opted out (mitigation: none)", m.Customer))
+		r.endMitigation(m, b, record.EndWithdrawn, fmt.Sprintf("customer %s has opted out (mitigation: none)", m.Customer))
 		return
 	case m.Action.Divert:
 		r.revalidateDiversion(m, b)
@@ -139,7 +140,7 @@ func (r *recomputation) recomputeMitigation(m *policy.Mitigation, b *lifecycle.R
 	if reason := draft.CheckRedirectTarget(r.after, m.Action, m.Targets); reason.Code != "" && m.Action.Scrubber == "" {
 		// reconcileScrubbers handles redirects to a named scrubber.
 		if !r.revertToEarlierStep(m, b, reason.Text) {
-			r.endMitigation(m, b, policy.EndNothingLeft, reason.Text)
+			r.endMitigation(m, b, record.EndNothingLeft, reason.Text)
 		}
 		return
 	}
@@ -149,13 +150,13 @@ func (r *recomputation) recomputeMitigation(m *policy.Mitigation, b *lifecycle.R
 	was := *r.currentVersion(m)
 	variants := slices.DeleteFunc(slices.Clone(m.Variants), func(v flowspec.Match) bool { return draft.SourceNewlyProtected(r.base, r.after, v) })
 	if len(variants) == 0 {
-		r.endMitigation(m, b, policy.EndNothingLeft, "every source prefix now overlaps protected space")
+		r.endMitigation(m, b, record.EndNothingLeft, "every source prefix now overlaps protected space")
 		return
 	}
 	next := lifecycle.RecomputeParts(&was, r.after, variants, b)
 	if len(next.Parts) == 0 {
 		if len(m.Kept) == 0 || !r.revertToEarlierStep(m, b, noDestinationsText(&next, m)) {
-			r.endMitigation(m, b, policy.EndNothingLeft, noDestinationsText(&next, m))
+			r.endMitigation(m, b, record.EndNothingLeft, noDestinationsText(&next, m))
 		}
 		return
 	}
@@ -169,7 +170,7 @@ func (r *recomputation) recomputeMitigation(m *policy.Mitigation, b *lifecycle.R
 		var reason reason.Reason
 		rules, reason = draft.MakeRules(next.Parts, m.Action, draft.LimitSharesOf(m))
 		if reason.Code != "" {
-			r.endMitigation(m, b, policy.EndNothingLeft, reason.Text)
+			r.endMitigation(m, b, record.EndNothingLeft, reason.Text)
 			return
 		}
 	}
@@ -198,7 +199,7 @@ func (r *recomputation) recomputeMitigation(m *policy.Mitigation, b *lifecycle.R
 
 // recomputeKeptSteps recomputes the earlier escalation steps that m keeps in force, unless the
 // apply ends m.
-func (r *recomputation) recomputeKeptSteps(m *policy.Mitigation) {
+func (r *recomputation) recomputeKeptSteps(m *record.Mitigation) {
 	if o := r.byID[m.ID]; len(r.currentVersion(m).Kept) == 0 || o != nil && o.endCause != "" {
 		return
 	}
@@ -213,7 +214,7 @@ func (r *recomputation) recomputeKeptSteps(m *policy.Mitigation) {
 // revertToEarlierStep returns m to the latest permitted earlier escalation step when its current
 // step is no longer possible, so that the attack stays mitigated. It returns false if no earlier
 // step that filters traffic is permitted and fits on the routers.
-func (r *recomputation) revertToEarlierStep(m *policy.Mitigation, b *lifecycle.RouterBudget, explanation string) bool {
+func (r *recomputation) revertToEarlierStep(m *record.Mitigation, b *lifecycle.RouterBudget, explanation string) bool {
 	for to := min(m.Step, len(m.Ladder)) - 1; to >= 0 && m.Ladder[to].Action.Holds() > attack.HoldNothing; to-- {
 		next, reason := lifecycle.WithStep(m, r.after, to, r.e)
 		if reason.Code != "" {
@@ -221,14 +222,14 @@ func (r *recomputation) revertToEarlierStep(m *policy.Mitigation, b *lifecycle.R
 		}
 		had := m.StepOfKind(next.Action.RouteKind())
 		if had == nil { // The routers for this kind of route hold no rules of m yet.
-			had = &policy.Mitigation{Action: next.Action, Targets: next.Targets, Groups: next.Groups, Edges: next.Edges}
+			had = &record.Mitigation{Action: next.Action, Targets: next.Targets, Groups: next.Groups, Edges: next.Edges}
 		}
 		if !b.HasCapacityFor(had, draft.PartsOf(next)) {
 			continue
 		}
-		if next.Awaits.Kind == policy.AskStep || next.Awaits.Kind == policy.AskRelax {
+		if next.Awaits.Kind == record.AskStep || next.Awaits.Kind == record.AskRelax {
 			// The approval request concerned the previous step.
-			next.Awaits = policy.PendingApproval{}
+			next.Awaits = record.PendingApproval{}
 		}
 		if m.Action.Upstreams != "" && next.Action.Upstreams == "" {
 			// If an upstream step was already lifted for a probe, this is skipped and the probe
@@ -245,7 +246,7 @@ func (r *recomputation) revertToEarlierStep(m *policy.Mitigation, b *lifecycle.R
 		}
 		b.ReplaceUsage(m, next)
 		if had != m {
-			b.ReplaceUsage(had, &policy.Mitigation{})
+			b.ReplaceUsage(had, &record.Mitigation{})
 		}
 		return true
 	}
@@ -253,9 +254,9 @@ func (r *recomputation) revertToEarlierStep(m *policy.Mitigation, b *lifecycle.R
 }
 
 // endMitigation marks m as ended by the apply, and releases its router capacity.
-func (r *recomputation) endMitigation(m *policy.Mitigation, b *lifecycle.RouterBudget, cause policy.EndCause, note string) {
+func (r *recomputation) endMitigation(m *record.Mitigation, b *lifecycle.RouterBudget, cause record.EndCause, note string) {
 	o := r.resultFor(m)
-	b.ReplaceUsage(o.updated, &policy.Mitigation{})
+	b.ReplaceUsage(o.updated, &record.Mitigation{})
 	o.endCause, o.endNote = cause, note
 }
 
@@ -263,7 +264,7 @@ func (r *recomputation) endMitigation(m *policy.Mitigation, b *lifecycle.RouterB
 // new documents permit mitigating them, and the rate at which their traffic now passes. It returns
 // "" if there are none, or if the mitigation was not announced or is withdrawn.
 func (r *recomputation) lostProtectionText(o *recomputedMitigation) string {
-	if !o.original.Announced() || o.endCause == policy.EndWithdrawn {
+	if !o.original.Announced() || o.endCause == record.EndWithdrawn {
 		return ""
 	}
 	had := space.Intersect(draft.ExcludeProtectedSpace(r.after, o.original.Customer, o.original.Targets).Pieces, space.Fewest(o.original.Cut.Pieces))
@@ -288,7 +289,7 @@ func (r *recomputation) lostProtectionText(o *recomputedMitigation) string {
 // passingRateText describes the rate at which the traffic that m matches now reaches the
 // destinations that m has lost (the argument gone): either the limit of another mitigation, or
 // unlimited.
-func (r *recomputation) passingRateText(m *policy.Mitigation, gone []netip.Prefix) string {
+func (r *recomputation) passingRateText(m *record.Mitigation, gone []netip.Prefix) string {
 	lostScope := draft.ScopedActionOf(m)
 	lostScope.Pieces, lostScope.MatchesAt = gone, func(netip.Prefix) []flowspec.Match { return m.AttackMatches() }
 	for other := range r.after.ActiveNear(m.Customer, gone, false) {
@@ -345,7 +346,7 @@ func (r *recomputation) addToDecision(d *decision.Decision) {
 		}
 		if len(o.eventTexts) > 0 {
 			r.plan.Narrowed = append(r.plan.Narrowed, o.original.ID)
-			o.updated.AddEvent(policy.Event{At: r.e.At, What: policy.EventNarrowed, By: r.e.By, Code: reason.Applied, Text: strings.Join(o.eventTexts, "; ")})
+			o.updated.AddEvent(record.Event{At: r.e.At, What: record.EventNarrowed, By: r.e.By, Code: reason.Applied, Text: strings.Join(o.eventTexts, "; ")})
 		}
 		d.Mitigations = append(d.Mitigations, o.updated)
 		d.Changes = append(d.Changes, &policy.PutMitigation{Mitigation: o.updated})
@@ -361,7 +362,7 @@ func checkChangedRouters(b *lifecycle.RouterBudget, changed map[string]bool) rea
 		case !changed[r.Name]:
 		case room.Routes > room.RoutesStop:
 			return reason.RouterBudget.Textf("router %s (group %s) would have %s, above its limit of %d (%s): "+
-				"withdraw mitigations first, or raise the limit", r.Name, r.Group, format.Plural(room.Routes, "active "+policy.RouteWord(r.Kind())), room.RoutesStop, draft.RouteLimitText(r, *room))
+				"withdraw mitigations first, or raise the limit", r.Name, r.Group, format.Plural(room.Routes, "active "+record.RouteWord(r.Kind())), room.RoutesStop, draft.RouteLimitText(r, *room))
 		case room.EntriesStop > 0 && room.Entries > room.EntriesStop:
 			return reason.RouterEntries.Textf("router %s (group %s, profile %s) would hold %d table entries, "+
 				"above its limit of %d (80 %% of its table): "+
@@ -372,8 +373,8 @@ func checkChangedRouters(b *lifecycle.RouterBudget, changed map[string]bool) rea
 }
 
 // noDestinationsText explains why no destination of m remains.
-func noDestinationsText(next *lifecycle.RecomputedCut, m *policy.Mitigation) string {
-	if m.Customer == policy.UnassignedID && len(next.Cut.Exempt) == 0 {
+func noDestinationsText(next *lifecycle.RecomputedCut, m *record.Mitigation) string {
+	if m.Customer == record.UnassignedID && len(next.Cut.Exempt) == 0 {
 		return "no Network document permits rules toward these unassigned addresses (mitigate_unassigned)"
 	}
 	text := "nothing is left to act on: exempt are " + space.ExemptList(next.Cut.Exempt)
@@ -384,7 +385,7 @@ func noDestinationsText(next *lifecycle.RecomputedCut, m *policy.Mitigation) str
 }
 
 // changeText describes how the destinations and exemptions of m change.
-func changeText(next *lifecycle.RecomputedCut, m *policy.Mitigation) string {
+func changeText(next *lifecycle.RecomputedCut, m *record.Mitigation) string {
 	text := fmt.Sprintf("recomputed: %s instead of %d; exempt: %s", format.Plural(len(next.Cut.Pieces), "destination"), len(m.Cut.Pieces), space.ExemptList(next.Cut.Exempt))
 	if !slices.EqualFunc(next.Services, m.Services, attack.Service.Equal) {
 		text += fmt.Sprintf("; allowed services of customer %s: %s", m.Customer, reason.List(next.Services, attack.Service.Text))

@@ -14,19 +14,20 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/draft"
 	"github.com/tidegate/tidegate/policy/decide/internal/lifecycle"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
 // affectsUpstream reports whether the apply changes the document of an upstream to which m sends
 // blackhole routes.
-func (a *applyOperation) affectsUpstream(m *policy.Mitigation) bool {
-	return slices.ContainsFunc(m.Action.Upstream(), func(name string) bool { return a.changedUpstreams[policy.ProviderOf(name)] })
+func (a *applyOperation) affectsUpstream(m *record.Mitigation) bool {
+	return slices.ContainsFunc(m.Action.Upstream(), func(name string) bool { return a.changedUpstreams[record.ProviderOf(name)] })
 }
 
 // revalidateUpstreams updates the upstreams and edge routers of m to match the new documents. If no
 // usable upstream remains, it reverts m to an earlier escalation step or ends it, and returns
 // false.
-func (r *recomputation) revalidateUpstreams(m *policy.Mitigation, b *lifecycle.RouterBudget) bool {
+func (r *recomputation) revalidateUpstreams(m *record.Mitigation, b *lifecycle.RouterBudget) bool {
 	asked := m.Action.Upstream()
 	var left, edges, gone, problems []string
 	for _, name := range asked {
@@ -40,7 +41,7 @@ func (r *recomputation) revalidateUpstreams(m *policy.Mitigation, b *lifecycle.R
 	}
 	if len(left) == 0 {
 		if why := strings.Join(problems, "; "); !r.revertToEarlierStep(m, b, why) {
-			r.endMitigation(m, b, policy.EndNothingLeft, why)
+			r.endMitigation(m, b, record.EndNothingLeft, why)
 		}
 		return false
 	}
@@ -57,7 +58,7 @@ func (r *recomputation) revalidateUpstreams(m *policy.Mitigation, b *lifecycle.R
 }
 
 // moveToEdgeRouters makes the given edge routers pass on the routes of m, and describes the change.
-func (r *recomputation) moveToEdgeRouters(m *policy.Mitigation, edges []string, b *lifecycle.RouterBudget) {
+func (r *recomputation) moveToEdgeRouters(m *record.Mitigation, edges []string, b *lifecycle.RouterBudget) {
 	o := r.resultFor(m)
 	o.updated.Edges = edges
 	without := func(a, b []string) []string {
@@ -104,7 +105,7 @@ func (r *recomputation) checkUpstreamLimits() reason.Reason {
 
 // revalidateDiversion ends the diversion m unless the new documents still permit all of it, because
 // its routes cannot be narrowed. Otherwise it updates the edge routers of m.
-func (r *recomputation) revalidateDiversion(m *policy.Mitigation, b *lifecycle.RouterBudget) {
+func (r *recomputation) revalidateDiversion(m *record.Mitigation, b *lifecycle.RouterBudget) {
 	prefixes, edges, refusal := draft.CheckDiversion(r.after, m.Action, m.Targets)
 	changesOwner := slices.ContainsFunc(m.Targets, func(p netip.Prefix) bool {
 		_, owner, ok := r.after.Owner(p)
@@ -112,11 +113,11 @@ func (r *recomputation) revalidateDiversion(m *policy.Mitigation, b *lifecycle.R
 	})
 	switch {
 	case refusal != nil:
-		r.endMitigation(m, b, policy.EndNothingLeft, refusal.Problem)
+		r.endMitigation(m, b, record.EndNothingLeft, refusal.Problem)
 	case changesOwner:
-		r.endMitigation(m, b, policy.EndNothingLeft, fmt.Sprintf("%s no longer belongs to customer %s", space.List(m.Targets), m.Customer))
+		r.endMitigation(m, b, record.EndNothingLeft, fmt.Sprintf("%s no longer belongs to customer %s", space.List(m.Targets), m.Customer))
 	case !slices.Equal(prefixes, m.Targets):
-		r.endMitigation(m, b, policy.EndNothingLeft, fmt.Sprintf("upstream %s no longer lists %s", m.Action.Upstreams, space.List(m.Targets)))
+		r.endMitigation(m, b, record.EndNothingLeft, fmt.Sprintf("upstream %s no longer lists %s", m.Action.Upstreams, space.List(m.Targets)))
 	case !slices.Equal(edges, m.Edges):
 		r.moveToEdgeRouters(m, edges, b)
 	}
@@ -135,7 +136,7 @@ func (a *applyOperation) reconcileScrubbers(d *decision.Decision, precomputed *p
 	x := lifecycle.ScrubberPass{S: after, E: e}
 	x.ReconcileDiversions(nil)
 	for _, m := range x.D.Mitigations {
-		if m.Phase == policy.Over {
+		if m.Phase == record.Over {
 			a.plan.Ended = append(a.plan.Ended, m.ID)
 		}
 	}

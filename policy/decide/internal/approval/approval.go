@@ -20,24 +20,25 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/manual"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
 // ApproveRequest approves something that awaits approval. Exactly one of Mitigation and Order must
 // be set; Order identifies a pending apply or bulk withdrawal.
 type ApproveRequest struct {
-	Mitigation policy.MitigationID
-	Order      policy.ApprovalID
+	Mitigation record.MitigationID
+	Order      record.ApprovalID
 	// BreakGlass proceeds without a second person. A mitigation that is started this way has a
 	// limited lifetime.
 	BreakGlass bool
 	// Report is the latest report of the attack whose escalation step is being approved. The leader
 	// fills it in from the reports of its current term, and uses an empty report if there was none.
 	// If Report is nil, the check that the attack continues is skipped.
-	Report *policy.AttackReport
+	Report *record.AttackReport
 	// Loads holds the latest loads of the circuits to upstreams, and is filled in together with
 	// Report. An upstream step is refused if its circuits are no longer full.
-	Loads []policy.LinkLoad `level:"3"`
+	Loads []record.LinkLoad `level:"3"`
 
 	validated *apply.ValidatedApply // cache set by Validated
 }
@@ -46,7 +47,7 @@ type ApproveRequest struct {
 // Request.Validated. It returns r itself if r does not approve a pending apply.
 func (r *ApproveRequest) Validated(s *policy.State) *ApproveRequest {
 	o, ok := s.Order(r.Order)
-	if !ok || o.Kind != policy.OrderApply || o.Status != policy.OrderPending {
+	if !ok || o.Kind != record.OrderApply || o.Status != record.OrderPending {
 		return r
 	}
 	cp := *r
@@ -56,8 +57,8 @@ func (r *ApproveRequest) Validated(s *policy.State) *ApproveRequest {
 
 // RejectRequest rejects something that awaits approval, identified as in ApproveRequest.
 type RejectRequest struct {
-	Mitigation policy.MitigationID
-	Order      policy.ApprovalID
+	Mitigation record.MitigationID
+	Order      record.ApprovalID
 }
 
 // IsRequest marks the type as a request.
@@ -83,13 +84,13 @@ func DecideApprove(s *policy.State, r *ApproveRequest, e policy.Entry) decision.
 		return refuseSamePerson(s, fmt.Sprintf("M%d", m.ID), m.Awaits.By, e)
 	}
 	switch m.Awaits.Kind {
-	case policy.AskStart:
+	case record.AskStart:
 		return approveStart(s, m, r.BreakGlass, e)
-	case policy.AskStep:
+	case record.AskStep:
 		return approveStep(s, m, r, e)
-	case policy.AskRelax:
+	case record.AskRelax:
 		return approveDeescalation(s, m, r.BreakGlass, e)
-	case policy.AskExtend:
+	case record.AskExtend:
 		return approveExtend(s, m, r.BreakGlass, e)
 	}
 	return decision.Refusef(reason.Internal, "M%d awaits an approval of kind %q, which this version does not support", m.ID, m.Awaits.Kind)
@@ -97,16 +98,16 @@ func DecideApprove(s *policy.State, r *ApproveRequest, e policy.Entry) decision.
 
 // mitigationAwaitingApproval returns the mitigation with the given ID if it has an open approval
 // request, and otherwise nil and the refusal.
-func mitigationAwaitingApproval(s *policy.State, id policy.MitigationID, e policy.Entry) (*policy.Mitigation, decision.Decision) {
+func mitigationAwaitingApproval(s *policy.State, id record.MitigationID, e policy.Entry) (*record.Mitigation, decision.Decision) {
 	m, ok := s.Mitigation(id)
 	var d decision.Decision
 	switch {
 	case !ok:
 		return nil, decision.Refusef(reason.UnknownApproval, "there is no mitigation M%d", id)
-	case m.Phase == policy.Over:
+	case m.Phase == record.Over:
 		d = decision.Refusef(reason.ApprovalOver, "M%d has no pending approval: it ended at %s (%s)",
 			id, m.EndedAt.UTC().Format(time.RFC3339), m.End)
-	case m.Awaits.Kind == "" && lastApprovalOutcome(m).What == policy.EventApproved:
+	case m.Awaits.Kind == "" && lastApprovalOutcome(m).What == record.EventApproved:
 		d = decision.Refusef(reason.ApprovalOver, "M%d has no pending approval: %s approved it at %s",
 			id, m.ApprovedBy, m.ApprovedAt.UTC().Format(time.RFC3339))
 	case m.Awaits.Kind == "" && lastApprovalOutcome(m).What != "":
@@ -127,18 +128,18 @@ func mitigationAwaitingApproval(s *policy.State, id policy.MitigationID, e polic
 
 // lastApprovalOutcome returns the last event that approved, rejected, bypassed or expired an
 // approval request of m, or the zero Event if there is none.
-func lastApprovalOutcome(m *policy.Mitigation) policy.Event {
+func lastApprovalOutcome(m *record.Mitigation) record.Event {
 	for _, ev := range slices.Backward(m.History) {
-		if slices.Contains([]policy.EventKind{policy.EventApproved, policy.EventRejected, policy.EventLapsed, policy.EventBreakGlass}, ev.What) {
+		if slices.Contains([]record.EventKind{record.EventApproved, record.EventRejected, record.EventLapsed, record.EventBreakGlass}, ev.What) {
 			return ev
 		}
 	}
-	return policy.Event{}
+	return record.Event{}
 }
 
 // refuseSamePerson refuses an approval because the approver may be the same person as the
 // requester, and explains why.
-func refuseSamePerson(s *policy.State, subject string, requester policy.Principal, e policy.Entry) decision.Decision {
+func refuseSamePerson(s *policy.State, subject string, requester record.Principal, e policy.Entry) decision.Decision {
 	var details []string
 	switch {
 	case requester == e.By:
@@ -147,7 +148,7 @@ func refuseSamePerson(s *policy.State, subject string, requester policy.Principa
 	case samePerson(requester, e.By):
 		details = append(details, "the same name counts as the same person in any role")
 	default:
-		for _, p := range []policy.Principal{requester, e.By} {
+		for _, p := range []record.Principal{requester, e.By} {
 			if maker, known := admin.TokenCreator(s, p); !known {
 				details = append(details, fmt.Sprintf("the creator of token %s is no longer known", p.Token()))
 			} else if p.Token() != "" {
@@ -174,7 +175,7 @@ func refuseSamePerson(s *policy.State, subject string, requester policy.Principa
 // because an account can be renamed and two accounts can share a name. An account has the form
 // SUBJECT.CLIENT, and a provider may give one person a different subject for each OIDC client, so
 // across clients the names are compared too.
-func samePerson(p, q policy.Principal) bool {
+func samePerson(p, q record.Principal) bool {
 	if strings.EqualFold(string(p), string(q)) {
 		return true
 	}
@@ -192,9 +193,9 @@ func samePerson(p, q policy.Principal) bool {
 // markApproved clears the approval request of m, and records the approval or its break-glass
 // bypass. The argument changed describes how m has changed since the request. m must be an unshared
 // copy.
-func markApproved(m *policy.Mitigation, breakGlass bool, sg *inventory.Safeguards, changed string, e policy.Entry) {
+func markApproved(m *record.Mitigation, breakGlass bool, sg *inventory.Safeguards, changed string, e policy.Entry) {
 	request, subject := m.Awaits, m.Asked()
-	m.Awaits = policy.PendingApproval{}
+	m.Awaits = record.PendingApproval{}
 	if breakGlass {
 		lifecycle.MarkBreakGlass(m, sg, request.Why, e)
 		return
@@ -204,14 +205,14 @@ func markApproved(m *policy.Mitigation, breakGlass bool, sg *inventory.Safeguard
 	if e.Reason != "" {
 		text += ": " + e.Reason
 	}
-	m.AddEvent(policy.Event{At: e.At, What: policy.EventApproved, By: e.By, Code: reason.Approved, Text: text})
+	m.AddEvent(record.Event{At: e.At, What: record.EventApproved, By: e.By, Code: reason.Approved, Text: text})
 }
 
 // changesSinceRequest describes how a mitigation changed between the approval request and the
 // approval.
-func changesSinceRequest(was, now *policy.Mitigation) string {
+func changesSinceRequest(was, now *record.Mitigation) string {
 	for _, ev := range was.History {
-		if ev.What == policy.EventNarrowed && !ev.At.Before(was.Awaits.At) {
+		if ev.What == record.EventNarrowed && !ev.At.Before(was.Awaits.At) {
 			return "changed since the request: " + ev.Text
 		}
 	}
@@ -224,7 +225,7 @@ func changesSinceRequest(was, now *policy.Mitigation) string {
 
 // approveStart activates a pending mitigation, and moves its attacks away from the mitigations that
 // they currently keep active.
-func approveStart(s *policy.State, m *policy.Mitigation, breakGlass bool, e policy.Entry) decision.Decision {
+func approveStart(s *policy.State, m *record.Mitigation, breakGlass bool, e policy.Entry) decision.Decision {
 	sg := s.Safeguards()
 	if lifecycle.ReplacedHasEnded(m, s) {
 		return decision.Refusef(reason.ApprovalChanged, "cannot start M%d: it would replace M%d, which has ended; "+
@@ -247,7 +248,7 @@ func approveStart(s *policy.State, m *policy.Mitigation, breakGlass bool, e poli
 		return decision.Refuse(refusal)
 	}
 	cp := *m
-	cp.Phase = policy.Active
+	cp.Phase = record.Active
 	cp.Cut = p.Cut
 	cp.Rules = rules
 	cp.Action = p.Action
@@ -265,7 +266,7 @@ func approveStart(s *policy.State, m *policy.Mitigation, breakGlass bool, e poli
 	lifecycle.StartUpstreamHold(&cp, m, sg, e)
 	lifecycle.AddNotes(&cp, found.Notes...)
 	if m.Canary.Router != "" { // The canary trial starts now, with the current set of routers.
-		cp.Canary = policy.Canary{}
+		cp.Canary = record.Canary{}
 		cp.Notes = lifecycle.NotesWithoutCanary(&cp)
 		if !lifecycle.RoutersHaveMatches(s, &cp) {
 			lifecycle.StartCanary(&cp, s, lifecycle.CanaryMatch(cp.Variants), "", e)
@@ -288,7 +289,7 @@ func approveStart(s *policy.State, m *policy.Mitigation, breakGlass bool, e poli
 // currentMitigationOfCauses returns the first active mitigation that currently handles an attack of
 // the pending mitigation m, or nil. The result onlyCause is true if that mitigation has no other
 // attacks and will end when they move to m.
-func currentMitigationOfCauses(s *policy.State, m *policy.Mitigation, e policy.Entry) (current *policy.Mitigation, onlyCause bool) {
+func currentMitigationOfCauses(s *policy.State, m *record.Mitigation, e policy.Entry) (current *record.Mitigation, onlyCause bool) {
 	leaving := 0
 	for _, c := range m.Causes {
 		att, ok := s.Attack(c.Source, c.AttackID)
@@ -296,7 +297,7 @@ func currentMitigationOfCauses(s *policy.State, m *policy.Mitigation, e policy.E
 			continue
 		}
 		now, ok := s.Mitigation(att.Mitigation)
-		active := ok && now.Phase == policy.Active
+		active := ok && now.Phase == record.Active
 		if !active || current != nil && now.ID != current.ID {
 			continue
 		}
@@ -309,7 +310,7 @@ func currentMitigationOfCauses(s *policy.State, m *policy.Mitigation, e policy.E
 
 // withCausesMoved adds to d the changes that move each attack of m from its previous mitigation to
 // m, which is becoming active. It returns the result.
-func withCausesMoved(d decision.Decision, s *policy.State, m *policy.Mitigation, e policy.Entry) decision.Decision {
+func withCausesMoved(d decision.Decision, s *policy.State, m *record.Mitigation, e policy.Entry) decision.Decision {
 	trial := s
 	for _, c := range m.Causes {
 		att, ok := trial.Attack(c.Source, c.AttackID)
@@ -318,8 +319,8 @@ func withCausesMoved(d decision.Decision, s *policy.State, m *policy.Mitigation,
 		}
 		var part decision.Decision
 		attack := &policy.PutAttack{Attack: att}
-		if now, ok := trial.Mitigation(att.Mitigation); ok && now.Phase == policy.Active {
-			lifecycle.RemoveCause(&part, now, attack, policy.EndSuperseded, fmt.Sprintf("the attack moved to M%d", m.ID), e)
+		if now, ok := trial.Mitigation(att.Mitigation); ok && now.Phase == record.Active {
+			lifecycle.RemoveCause(&part, now, attack, record.EndSuperseded, fmt.Sprintf("the attack moved to M%d", m.ID), e)
 		}
 		attack.Attack.Mitigation, attack.Attack.At = m.ID, e.At
 		part.Changes = append(part.Changes, attack)
@@ -337,7 +338,7 @@ func withCausesMoved(d decision.Decision, s *policy.State, m *policy.Mitigation,
 // checkAttackOngoing returns a verdict suffix with the age of the attack's last report, or a
 // refusal if that report is too old for an escalation. The age limit is the same as for automatic
 // escalation. If r is nil, nothing is checked.
-func checkAttackOngoing(m *policy.Mitigation, r *policy.AttackReport, e policy.Entry) (text string, refusal reason.Reason) {
+func checkAttackOngoing(m *record.Mitigation, r *record.AttackReport, e policy.Entry) (text string, refusal reason.Reason) {
 	const fix = "wait for its next report, reject the step, or let it lapse"
 	switch {
 	case r == nil:
@@ -347,16 +348,16 @@ func checkAttackOngoing(m *policy.Mitigation, r *policy.AttackReport, e policy.E
 			"and only an ongoing attack can be escalated: %s", m.ID, fix)
 	}
 	age := reason.Span(max(e.At.Sub(r.At), 0).Truncate(time.Second))
-	if e.At.Sub(r.At) > policy.EscalationFreshness {
+	if e.At.Sub(r.At) > record.EscalationFreshness {
 		return "", reason.NotReported.Textf("the attack of M%d was last reported %s ago, at %s, "+
 			"and escalation is permitted only within %s of a report: %s",
-			m.ID, age, r.At.UTC().Format(time.RFC3339), reason.Span(policy.EscalationFreshness), fix)
+			m.ID, age, r.At.UTC().Format(time.RFC3339), reason.Span(record.EscalationFreshness), fix)
 	}
 	return fmt.Sprintf("; the attack was last reported %s ago", age), reason.Reason{}
 }
 
 // approveStep moves m to the escalation step that awaits approval.
-func approveStep(s *policy.State, m *policy.Mitigation, r *ApproveRequest, e policy.Entry) decision.Decision {
+func approveStep(s *policy.State, m *record.Mitigation, r *ApproveRequest, e policy.Entry) decision.Decision {
 	reportText, why := checkAttackOngoing(m, r.Report, e)
 	if why.Code != "" {
 		return decision.Refuse(why)
@@ -367,11 +368,11 @@ func approveStep(s *policy.State, m *policy.Mitigation, r *ApproveRequest, e pol
 		}
 		return manual.ApproveDiversion(s, m, r.BreakGlass, e)
 	}
-	next, why := lifecycle.WithStepForRate(m, s, m.Awaits.Step, cmp.Or(r.Report, &policy.AttackReport{}).Rate, e)
+	next, why := lifecycle.WithStepForRate(m, s, m.Awaits.Step, cmp.Or(r.Report, &record.AttackReport{}).Rate, e)
 	if why.Code != "" {
 		return decision.Refuse(why)
 	}
-	why = checkCircuitStillFull(policy.ProvidersOf(next.Action), s, r, e)
+	why = checkCircuitStillFull(record.ProvidersOf(next.Action), s, r, e)
 	if why.Code != "" {
 		return decision.Refuse(why)
 	}
@@ -383,7 +384,7 @@ func approveStep(s *policy.State, m *policy.Mitigation, r *ApproveRequest, e pol
 	if next.Held() {
 		text += "; " + lifecycle.UpstreamHoldText(next)
 	}
-	next.AddEvent(policy.Event{At: e.At, What: policy.EventEscalated, By: e.By, Code: reason.Escalated, Text: text})
+	next.AddEvent(record.Event{At: e.At, What: record.EventEscalated, By: e.By, Code: reason.Escalated, Text: text})
 	return decision.MitigationUpdateDecision(manual.ApprovalReasonCode(r.BreakGlass), next,
 		fmt.Sprintf("M%d escalates to step %d of %d, %s instead of %s: %s%s", m.ID, next.Step+1, len(m.Ladder),
 			next.Action, m.Action, format.Plural(len(next.Rules), next.Action.RouteWord()), reportText))
@@ -392,7 +393,7 @@ func approveStep(s *policy.State, m *policy.Mitigation, r *ApproveRequest, e pol
 // checkCircuitStillFull refuses an approved upstream step if the circuits to the given providers
 // were measured and none is full, because a blackhole or diversion would then do harm to no benefit.
 func checkCircuitStillFull(providers []string, s *policy.State, r *ApproveRequest, e policy.Entry) reason.Reason {
-	measured := slices.DeleteFunc(slices.Clone(r.Loads), func(l policy.LinkLoad) bool {
+	measured := slices.DeleteFunc(slices.Clone(r.Loads), func(l record.LinkLoad) bool {
 		return !slices.Contains(providers, l.Upstream) || lifecycle.LoadSourceQuarantined(s, l, e.At)
 	})
 	if len(measured) == 0 || slices.ContainsFunc(measured, s.Fills) {
@@ -402,7 +403,7 @@ func checkCircuitStillFull(providers []string, s *policy.State, r *ApproveReques
 }
 
 // approveDeescalation moves m down to the previous escalation step, for another hold-down time.
-func approveDeescalation(s *policy.State, m *policy.Mitigation, breakGlass bool, e policy.Entry) decision.Decision {
+func approveDeescalation(s *policy.State, m *record.Mitigation, breakGlass bool, e policy.Entry) decision.Decision {
 	if breakGlass {
 		return decision.Refusef(reason.BreakGlassRefused, "relaxing M%d needs approval, even with --break-glass; without approval it ends at %s",
 			m.ID, m.Due().UTC().Format(time.RFC3339))
@@ -422,7 +423,7 @@ func approveDeescalation(s *policy.State, m *policy.Mitigation, breakGlass bool,
 
 // approveExtend grants the requested lifetime to m. If m was started with break-glass, the approval
 // also lifts that time limit.
-func approveExtend(s *policy.State, m *policy.Mitigation, breakGlass bool, e policy.Entry) decision.Decision {
+func approveExtend(s *policy.State, m *record.Mitigation, breakGlass bool, e policy.Entry) decision.Decision {
 	if breakGlass {
 		return decision.Refusef(reason.BreakGlassRefused, "M%d ends at %s, and a longer lifetime needs approval: have it approved, or start it again then with --break-glass", m.ID,
 			m.Expires.UTC().Format(time.RFC3339))
@@ -453,20 +454,20 @@ func approvePendingRequest(s *policy.State, r *ApproveRequest, e policy.Entry) d
 	if o == nil {
 		return refusal
 	}
-	status := policy.OrderApproved
+	status := record.OrderApproved
 	switch {
 	case r.BreakGlass:
-		status = policy.OrderBreakGlass
+		status = record.OrderBreakGlass
 	case mayBeSamePerson(s, o.By, e.By):
 		return refuseSamePerson(s, fmt.Sprintf("A%d", o.ID), o.By, e)
 	}
 	var d decision.Decision
-	if o.Kind == policy.OrderWithdrawAll {
+	if o.Kind == record.OrderWithdrawAll {
 		d = executeApprovedWithdrawal(o, s, e)
 	} else {
 		d = executeApprovedApply(o, s, r, e)
 	}
-	if d.Verdict.Kind == policy.Refused {
+	if d.Verdict.Kind == record.Refused {
 		return d
 	}
 	d.Changes = append(d.Changes, lifecycle.CloseRequest(*o, status, e.Reason, e))
@@ -477,13 +478,13 @@ func approvePendingRequest(s *policy.State, r *ApproveRequest, e policy.Entry) d
 
 // findPendingRequest returns the request with the given ID if it still awaits approval, and
 // otherwise nil and the refusal.
-func findPendingRequest(s *policy.State, id policy.ApprovalID, e policy.Entry) (*policy.PendingRequest, decision.Decision) {
+func findPendingRequest(s *policy.State, id record.ApprovalID, e policy.Entry) (*record.PendingRequest, decision.Decision) {
 	o, ok := s.Order(id)
 	var d decision.Decision
 	switch {
 	case !ok:
 		d = decision.Refusef(reason.UnknownApproval, "there is no request A%d, or it was decided long ago", id)
-	case o.Status != policy.OrderPending:
+	case o.Status != record.OrderPending:
 		d = decision.Refusef(reason.ApprovalOver, "A%d does not await approval any more: %s by %s at %s", id, o.Status, o.DecidedBy, o.DecidedAt.UTC().Format(time.RFC3339))
 	case !o.Until.After(e.At):
 		d = decision.Refusef(reason.ApprovalOver, "A%d lapsed at %s", id, o.Until.UTC().Format(time.RFC3339))
@@ -495,22 +496,22 @@ func findPendingRequest(s *policy.State, id policy.ApprovalID, e policy.Entry) (
 
 // executeApprovedWithdrawal executes an approved bulk withdrawal. It ends only mitigations that existed when
 // the withdrawal was requested.
-func executeApprovedWithdrawal(o *policy.PendingRequest, s *policy.State, e policy.Entry) decision.Decision {
+func executeApprovedWithdrawal(o *record.PendingRequest, s *policy.State, e policy.Entry) decision.Decision {
 	d := manual.WithdrawAll(s, o.Customer, o.UpTo, fmt.Sprintf("A%d of %s: %s", o.ID, o.By, o.Reason), e)
-	if d.Verdict.Kind == policy.Observed {
-		d.Verdict.Kind = policy.Ended
+	if d.Verdict.Kind == record.Observed {
+		d.Verdict.Kind = record.Ended
 	}
 	return d
 }
 
 // applyRequestOf reconstructs the Request that the pending request o holds.
-func applyRequestOf(o *policy.PendingRequest) *apply.Request {
+func applyRequestOf(o *record.PendingRequest) *apply.Request {
 	return &apply.Request{Documents: o.Documents, Prune: o.Prune, Deletes: o.Deletes, AllowRemovals: o.Effect.Removals}
 }
 
 // executeApprovedApply executes an approved change of documents, unless its effect would now exceed what
 // was requested. It reuses the validation cached in the ApproveRequest if that is still current.
-func executeApprovedApply(o *policy.PendingRequest, s *policy.State, approval *ApproveRequest, e policy.Entry) decision.Decision {
+func executeApprovedApply(o *record.PendingRequest, s *policy.State, approval *ApproveRequest, e policy.Entry) decision.Decision {
 	r, j := applyRequestOf(o), approval.validated
 	if j == nil || j.DocumentsVersion != s.DocumentsVersion() {
 		j = apply.ValidateApply(s, r)
@@ -524,10 +525,10 @@ func executeApprovedApply(o *policy.PendingRequest, s *policy.State, approval *A
 		d = j.Decide(s, r, e)
 	}
 	if more := excessScopeText(apply.ApprovalScope(d.Plan), o.Effect); more != "" {
-		return decision.Decision{Plan: d.Plan, Verdict: policy.Verdict{Kind: policy.Refused, Reason: reason.ApprovalChanged.Textf(
+		return decision.Decision{Plan: d.Plan, Verdict: record.Verdict{Kind: record.Refused, Reason: reason.ApprovalChanged.Textf(
 			"A%d would now do more than %s requested: %s; reject it, and apply again", o.ID, o.By, more)}}
 	}
-	if approval.BreakGlass && d.Verdict.Kind == policy.Mitigated {
+	if approval.BreakGlass && d.Verdict.Kind == record.Mitigated {
 		if weakenings := j.WeakenedApprovals(); len(weakenings) > 0 {
 			return apply.RefuseWeakenedApprovals(d.Plan, weakenings)
 		}
@@ -537,7 +538,7 @@ func executeApprovedApply(o *policy.PendingRequest, s *policy.State, approval *A
 
 // excessScopeText describes each count in which the effect x exceeds the requested one. It returns
 // "" if there is none.
-func excessScopeText(x policy.RequestScope, requested policy.RequestScope) string {
+func excessScopeText(x record.RequestScope, requested record.RequestScope) string {
 	var more []string
 	for _, n := range [...]struct {
 		what           string
@@ -569,34 +570,34 @@ func DecideReject(s *policy.State, r *RejectRequest, e policy.Entry) decision.De
 			return refusal
 		}
 		return decision.Decision{
-			Verdict: policy.Verdict{Kind: policy.Ended, Approval: o.ID, Reason: reason.Rejected.Textf("A%d of %s is rejected, and nothing was changed", o.ID, o.By)},
-			Changes: []policy.Change{lifecycle.CloseRequest(*o, policy.OrderRejected, e.Reason, e)},
+			Verdict: record.Verdict{Kind: record.Ended, Approval: o.ID, Reason: reason.Rejected.Textf("A%d of %s is rejected, and nothing was changed", o.ID, o.By)},
+			Changes: []policy.Change{lifecycle.CloseRequest(*o, record.OrderRejected, e.Reason, e)},
 		}
 	}
 	m, refusal := mitigationAwaitingApproval(s, r.Mitigation, e)
 	if m == nil {
 		return refusal
 	}
-	if m.Phase == policy.Pending {
-		d := decision.Decision{Verdict: policy.Verdict{Kind: policy.Ended, Mitigation: m.ID, Reason: reason.Rejected.Textf(
+	if m.Phase == record.Pending {
+		d := decision.Decision{Verdict: record.Verdict{Kind: record.Ended, Mitigation: m.ID, Reason: reason.Rejected.Textf(
 			"M%d is rejected and was never announced", m.ID)}}
-		d.EndMitigation(m, policy.EndRejected, e.Reason, e)
+		d.EndMitigation(m, record.EndRejected, e.Reason, e)
 		return withRunningMitigationsCapped(d, s, m, e)
 	}
 	cp := *m
 	text := fmt.Sprintf("%s: %s", m.Asked(), e.Reason)
-	lifecycle.ClearApprovalRequest(&cp, policy.Event{At: e.At, What: policy.EventRejected, By: e.By, Code: reason.Rejected, Text: text})
+	lifecycle.ClearApprovalRequest(&cp, record.Event{At: e.At, What: record.EventRejected, By: e.By, Code: reason.Rejected, Text: text})
 	d := decision.MitigationUpdateDecision(reason.Rejected, &cp,
 		fmt.Sprintf("the request for M%d (%s) is rejected: the mitigation stays as it is", m.ID, m.Asked()))
-	d.Verdict.Kind = policy.Ended
+	d.Verdict.Kind = record.Ended
 	return d
 }
 
 // withRunningMitigationsCapped adds changes to d that set the field Capped on the running
 // mitigations for the attacks of the rejected mitigation m, and returns the result. Approval for a
 // stronger response to those attacks is then not requested again.
-func withRunningMitigationsCapped(d decision.Decision, s *policy.State, m *policy.Mitigation, e policy.Entry) decision.Decision {
-	seen := map[policy.MitigationID]bool{m.ID: true}
+func withRunningMitigationsCapped(d decision.Decision, s *policy.State, m *record.Mitigation, e policy.Entry) decision.Decision {
+	seen := map[record.MitigationID]bool{m.ID: true}
 	for _, c := range m.Causes {
 		att, ok := s.Attack(c.Source, c.AttackID)
 		if !ok || seen[att.Mitigation] {
@@ -609,7 +610,7 @@ func withRunningMitigationsCapped(d decision.Decision, s *policy.State, m *polic
 		}
 		cp := *now
 		cp.Capped = reason.NotApproved.Textf("M%d, which would have done more, was rejected by %s: M%d stays as it is", m.ID, e.By, now.ID)
-		cp.AddEvent(policy.Event{At: e.At, What: policy.EventRejected, By: e.By, Code: reason.Rejected, Text: fmt.Sprintf("the stronger or wider mitigation M%d: %s", m.ID, e.Reason)})
+		cp.AddEvent(record.Event{At: e.At, What: record.EventRejected, By: e.By, Code: reason.Rejected, Text: fmt.Sprintf("the stronger or wider mitigation M%d: %s", m.ID, e.Reason)})
 		d.Mitigations = append(d.Mitigations, &cp)
 		d.Changes = append(d.Changes, &policy.PutMitigation{Mitigation: &cp})
 	}
@@ -619,7 +620,7 @@ func withRunningMitigationsCapped(d decision.Decision, s *policy.State, m *polic
 // mayBeSamePerson reports whether the approver may be the same person as the requester: the same
 // person in any role, or the creator or holder of a token that either of them uses. It returns true
 // if such a token is no longer known.
-func mayBeSamePerson(s *policy.State, requester, approver policy.Principal) bool {
+func mayBeSamePerson(s *policy.State, requester, approver record.Principal) bool {
 	if samePerson(requester, approver) || admin.IsTokenHolder(s, requester.Token(), approver) || admin.IsTokenHolder(s, approver.Token(), requester) {
 		return true
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/lifecycle"
 	"github.com/tidegate/tidegate/policy/decide/internal/manual"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // DecideExpire processes every timer that is due at e.At. It ends expired mitigations, approval
@@ -21,13 +22,13 @@ func DecideExpire(s *policy.State, e policy.Entry) decision.Decision {
 	trial := s
 	var expired, lapsed, undecided, probes, waits, narrowed int
 	for m := range s.DueBy(e.At) {
-		if m.Phase == policy.Pending {
-			d.EndMitigation(m, policy.EndNotApproved, fmt.Sprintf("not approved within %s", reason.Span(m.Awaits.Until.Sub(m.Awaits.At))), e)
+		if m.Phase == record.Pending {
+			d.EndMitigation(m, record.EndNotApproved, fmt.Sprintf("not approved within %s", reason.Span(m.Awaits.Until.Sub(m.Awaits.At))), e)
 			lapsed++
 			continue
 		}
 		if !m.Expires.After(e.At) {
-			d.EndMitigation(m, policy.EndExpired, manual.ExpiryText(m, s), e)
+			d.EndMitigation(m, record.EndExpired, manual.ExpiryText(m, s), e)
 			expired++
 			continue
 		}
@@ -79,21 +80,21 @@ func DecideExpire(s *policy.State, e policy.Entry) decision.Decision {
 	if waits > 0 {
 		text += fmt.Sprintf(", and %s until the cluster is unfrozen", format.Plural(waits, "mitigation")+reason.Choose(waits, " stays as it is", " stay as they are"))
 	}
-	d.Verdict = policy.Verdict{Kind: policy.Ended, Reason: reason.Reason{Code: reason.Expired, Text: text}}
+	d.Verdict = record.Verdict{Kind: record.Ended, Reason: reason.Reason{Code: reason.Expired, Text: text}}
 	return d
 }
 
 // advanceDueMitigation handles the timer that is due for the announced mitigation m: a scheduled
 // narrowing, a lapsed approval request, or the end of an upstream hold, a probe or the hold-down
 // time. It adds the resulting change to d and returns that change.
-func advanceDueMitigation(d *decision.Decision, s *policy.State, m *policy.Mitigation, e policy.Entry) policy.Change {
+func advanceDueMitigation(d *decision.Decision, s *policy.State, m *record.Mitigation, e policy.Entry) policy.Change {
 	if m.NarrowingDue(e.At) && !lifecycle.HoldOrProbeExpired(m, e.At) {
 		change := &policy.PutMitigation{Mitigation: lifecycle.NarrowOnSchedule(m, s, e)}
 		d.Mitigations, d.Changes = append(d.Mitigations, change.Mitigation), append(d.Changes, change)
 		return change
 	}
 	approvalLapsed := m.Awaits.Kind != "" && !m.Awaits.Until.After(e.At)
-	holdDownOver := m.Phase == policy.Ending && !m.EndsAt.After(e.At)
+	holdDownOver := m.Phase == record.Ending && !m.EndsAt.After(e.At)
 	if !approvalLapsed || holdDownOver || lifecycle.HoldOrProbeExpired(m, e.At) {
 		return lifecycle.EndHoldDown(d, s, m, e)
 	}
@@ -109,7 +110,7 @@ func expirePendingRequests(d *decision.Decision, s *policy.State, e policy.Entry
 	for o := range s.OpenOrders() {
 		why := "not approved in time"
 		if o.Until.After(e.At) {
-			if o.Kind != policy.OrderWithdrawAll {
+			if o.Kind != record.OrderWithdrawAll {
 				continue
 			}
 			why = apply.ObsoleteReason(o, s)
@@ -117,7 +118,7 @@ func expirePendingRequests(d *decision.Decision, s *policy.State, e policy.Entry
 				continue
 			}
 		}
-		d.Changes = append(d.Changes, lifecycle.CloseRequest(*o, policy.OrderLapsed, why, e))
+		d.Changes = append(d.Changes, lifecycle.CloseRequest(*o, record.OrderLapsed, why, e))
 		n++
 	}
 	return n

@@ -7,12 +7,13 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // NewFreeze returns a freeze that starts with the entry e and lasts for d, or until it is lifted if
 // d is zero.
-func NewFreeze(d time.Duration, e policy.Entry) policy.Freeze {
-	f := policy.Freeze{By: e.By, Reason: e.Reason, Since: e.At}
+func NewFreeze(d time.Duration, e policy.Entry) record.Freeze {
+	f := record.Freeze{By: e.By, Reason: e.Reason, Since: e.At}
 	if d > 0 {
 		f.Until = e.At.Add(d)
 	}
@@ -20,7 +21,7 @@ func NewFreeze(d time.Duration, e policy.Entry) policy.Freeze {
 }
 
 // FreezeUntilText says when f ends, as a phrase that begins with "until".
-func FreezeUntilText(f policy.Freeze) string {
+func FreezeUntilText(f record.Freeze) string {
 	if f.Until.IsZero() {
 		return "until it is unfrozen"
 	}

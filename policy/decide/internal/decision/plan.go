@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"net/netip"
 
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // Difference describes a document field whose value is changed by an apply.
@@ -58,13 +58,13 @@ type ApplyPlan struct {
 	RemovalsToAllow int
 	// Narrowed lists the mitigations that the apply recomputes and changes, for example because
 	// protection was added.
-	Narrowed []policy.MitigationID
+	Narrowed []record.MitigationID
 	// Ended lists the mitigations that the apply ends, for example because no destination remains.
-	Ended []policy.MitigationID
+	Ended []record.MitigationID
 	// GivesUp describes each way in which a mitigation lets more traffic through than before.
 	GivesUp []string
 	// Unenforced lists the active mitigations that no router receives after the change.
-	Unenforced []policy.MitigationID
+	Unenforced []record.MitigationID
 	// Resets lists the routers whose BGP sessions are closed and reopened.
 	Resets []Reset
 	// GroupsGone lists the router groups whose last router is removed. Each counts toward

@@ -11,10 +11,10 @@ import (
 	"unicode/utf8"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -277,12 +277,12 @@ func (vs *Violations) CheckLifetime(d time.Duration, zeroIsDefault bool) {
 
 // RefuseMalformed returns the refusal of a request with the given violations.
 func RefuseMalformed(vs []reason.Violation) Decision {
-	return Decision{Verdict: policy.Verdict{Kind: policy.Refused, Reason: reason.Reason{Code: reason.Malformed, Text: reason.Sentence(vs)}}, Violations: vs}
+	return Decision{Verdict: record.Verdict{Kind: record.Refused, Reason: reason.Reason{Code: reason.Malformed, Text: reason.Sentence(vs)}}, Violations: vs}
 }
 
 // Refuse returns a decision with the verdict Refused and no changes.
 func Refuse(r reason.Reason) Decision {
-	return Decision{Verdict: policy.Verdict{Kind: policy.Refused, Reason: r}}
+	return Decision{Verdict: record.Verdict{Kind: record.Refused, Reason: r}}
 }
 
 // Refusef is like refuse, but formats the text of the reason.

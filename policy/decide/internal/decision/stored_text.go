@@ -16,8 +16,8 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 const (
@@ -68,8 +68,8 @@ func IsFragmentsTakenNote(note string) bool {
 const SameAttackNote = "withdrawn with M%d, which was for the same attack"
 
 // WasWithdrawnWithAnother reports whether the withdrawal of another mitigation of its attack ended m.
-func WasWithdrawnWithAnother(m *policy.Mitigation) bool {
-	var other policy.MitigationID
+func WasWithdrawnWithAnother(m *record.Mitigation) bool {
+	var other record.MitigationID
 	_, err := fmt.Sscanf(m.EndNote, SameAttackNote, &other)
-	return m.End == policy.EndWithdrawn && err == nil
+	return m.End == record.EndWithdrawn && err == nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -22,14 +23,14 @@ type RelatedMitigations struct {
 	// Leaving is the number of the customer's mitigations that the decision ends.
 	Leaving int
 	// Ending is the attack's current mitigation if the decision ends it, and nil otherwise.
-	Ending *policy.Mitigation
+	Ending *record.Mitigation
 	// replacedCount is the number of mitigations that the draft replaces.
 	replacedCount int
 	// Covering is a mitigation that already does what the draft requires, or nil.
-	Covering *policy.Mitigation
+	Covering *record.Mitigation
 	Notes    []string
 	// Weaker holds the mitigations that the draft supersedes.
-	Weaker []*policy.Mitigation
+	Weaker []*record.Mitigation
 }
 
 // FindRelatedMitigations counts the customer's active mitigations, and examines those that overlap
@@ -39,7 +40,7 @@ type RelatedMitigations struct {
 // A mitigation can cover the draft, or be shadowed by it, only if one of its destinations contains
 // one of the draft's. Mitigations with more specific destinations could shadow the draft, so they
 // are examined only if the draft filters traffic by FlowSpec.
-func FindRelatedMitigations(s *policy.State, p *Draft, current *policy.Mitigation, currentEnds bool) RelatedMitigations {
+func FindRelatedMitigations(s *policy.State, p *Draft, current *record.Mitigation, currentEnds bool) RelatedMitigations {
 	f := RelatedMitigations{RemainingActive: s.ActiveCountOf(p.Customer.ID)}
 	if currentEnds {
 		f.Ending = current
@@ -56,8 +57,8 @@ func FindRelatedMitigations(s *policy.State, p *Draft, current *policy.Mitigatio
 		if m == f.Ending || slices.Contains(p.Replaced, m) || p.ignoresMitigation(m) {
 			continue
 		}
-		preferred := f.Covering == nil || f.Covering.Phase == policy.Ending && m.Phase == policy.Active
-		if p.Origin == policy.FromPolicy && preferred && p.IsSatisfiedBy(m) {
+		preferred := f.Covering == nil || f.Covering.Phase == record.Ending && m.Phase == record.Active
+		if p.Origin == record.FromPolicy && preferred && p.IsSatisfiedBy(m) {
 			f.Covering = m
 		}
 		if text := p.sharedBlackholeNote(m); text != "" && len(f.Notes) < reason.MaxListed {
@@ -83,16 +84,16 @@ func FindRelatedMitigations(s *policy.State, p *Draft, current *policy.Mitigatio
 
 // RecordComposedOverlap adds a note if the rules of the draft and m will be composed, and adds m to
 // f.weaker if the draft supersedes it.
-func (f *RelatedMitigations) RecordComposedOverlap(p *Draft, m *policy.Mitigation) {
+func (f *RelatedMitigations) RecordComposedOverlap(p *Draft, m *record.Mitigation) {
 	draftScope, otherScope := p.ScopedAction(), ScopedActionOf(m)
 	at, order := findShadowing(draftScope, otherScope)
 	advice := ""
-	if order != noShadowing && p.Precedence() == policy.FromOperator && draftScope.IsCoveredBy(otherScope) {
+	if order != noShadowing && p.Precedence() == record.FromOperator && draftScope.IsCoveredBy(otherScope) {
 		advice = fmt.Sprintf("; to relax M%d, use tidegate mitigation change M%d", m.ID, m.ID)
 	}
 	if order == noShadowing {
 		at, order = findShadowing(otherScope, draftScope)
-		if order == sortsBefore && isSupersededBy(m, draftScope) && !policy.IsCustomerSource(p.Source) {
+		if order == sortsBefore && isSupersededBy(m, draftScope) && !record.IsCustomerSource(p.Source) {
 			f.Weaker = append(f.Weaker, m)
 		}
 	}
@@ -105,8 +106,8 @@ func (f *RelatedMitigations) RecordComposedOverlap(p *Draft, m *policy.Mitigatio
 // ignoresMitigation reports whether the draft is evaluated as if m did not exist. A suspended
 // mitigation has no rules. For a policy's draft, a mitigation on canary trial does not count
 // either, because most routers have not received it.
-func (p *Draft) ignoresMitigation(m *policy.Mitigation) bool {
-	return p.Origin == policy.FromPolicy && m.Canary.Router != "" || m.Suspended()
+func (p *Draft) ignoresMitigation(m *record.Mitigation) bool {
+	return p.Origin == record.FromPolicy && m.Canary.Router != "" || m.Suspended()
 }
 
 // CheckAdmission returns a refusal if the draft would exceed a budget or a router's capacity, or
@@ -127,7 +128,7 @@ func (f *RelatedMitigations) CheckAdmission(s *policy.State, p *Draft) reason.Re
 	if r := CheckRedirectTarget(s, p.Action, p.Targets); r.Code != "" {
 		return r
 	}
-	if r := CheckSources(s, p.Variants); r.Code != "" && p.Origin == policy.FromPolicy {
+	if r := CheckSources(s, p.Variants); r.Code != "" && p.Origin == record.FromPolicy {
 		// A manual mitigation needs approval for this instead of being refused.
 		return r
 	}
@@ -140,7 +141,7 @@ func (f *RelatedMitigations) CheckAdmission(s *policy.State, p *Draft) reason.Re
 //
 // It returns p itself unless the detector has measured the effect of its rules, the old mitigation
 // has the same detector and router groups, and the draft replaces nothing else.
-func (p *Draft) withCapacityCreditFor(s *policy.State, old *policy.Mitigation) *Draft {
+func (p *Draft) withCapacityCreditFor(s *policy.State, old *record.Mitigation) *Draft {
 	measuresOutcome := p.Signal != nil && p.Signal.MeasuresOutcome()
 	if old == nil || !measuresOutcome || len(p.Replaced) > 0 {
 		return p
@@ -149,7 +150,7 @@ func (p *Draft) withCapacityCreditFor(s *policy.State, old *policy.Mitigation) *
 		return p
 	}
 	credited := *p
-	credited.ReplacedRules = p.ExclusiveRules(s, []*policy.Mitigation{old})
+	credited.ReplacedRules = p.ExclusiveRules(s, []*record.Mitigation{old})
 	return &credited
 }
 

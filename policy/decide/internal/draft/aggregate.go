@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/decision"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -170,7 +171,7 @@ func (p *Draft) ReportedTargets() []netip.Prefix {
 }
 
 // ReportedTargetsOf returns the targets of m as they were reported, before aggregation.
-func ReportedTargetsOf(m *policy.Mitigation) []netip.Prefix {
+func ReportedTargetsOf(m *record.Mitigation) []netip.Prefix {
 	if len(m.Reported) > 0 {
 		return m.Reported
 	}
@@ -190,9 +191,9 @@ func MergeReported(had, more []netip.Prefix) []netip.Prefix {
 
 // CollateralText describes the aggregation of the targets of m, and how many unreported addresses
 // it affects.
-func CollateralText(m *policy.Mitigation) string {
+func CollateralText(m *record.Mitigation) string {
 	addresses, share := m.Collateral()
-	reported := policy.AddressCount(m.Reported)
+	reported := record.AddressCount(m.Reported)
 	return fmt.Sprintf("aggregated: %.10g reported %s became %s; %.10g official %s that %s not reported %s acted on as well (%.1f %%)",
 		reported, reason.Choose(int(reported), "address", "addresses"), space.List(m.Targets), addresses, reason.Choose(int(addresses), "address", "addresses"),
 		reason.Choose(int(addresses), "was", "were"), reason.Choose(int(addresses), "is", "are"), share*100)
@@ -201,7 +202,7 @@ func CollateralText(m *policy.Mitigation) string {
 // ReportCollateral appends a description of the unreported addresses that aggregation affects, if
 // there are any, to the verdict and to the start reason of m. The text is not stored as a note,
 // because m may narrow later.
-func (p *Draft) ReportCollateral(d *decision.Decision, m *policy.Mitigation) {
+func (p *Draft) ReportCollateral(d *decision.Decision, m *record.Mitigation) {
 	if n, _ := m.Collateral(); n == 0 {
 		return
 	}

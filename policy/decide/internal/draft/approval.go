@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/selection"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -54,7 +55,7 @@ func (p *Draft) ApprovalReason(s *policy.State) reason.Reason {
 	if text := ExcessBlastRadiusText(s.Safeguards(), p.Cut.Pieces, p.Action); text != "" {
 		approvalReasons = append(approvalReasons, text)
 	}
-	if p.Origin == policy.FromOperator {
+	if p.Origin == record.FromOperator {
 		if r := CheckSources(s, p.Variants); r.Code != "" {
 			approvalReasons = append(approvalReasons, r.Text)
 		}
@@ -63,7 +64,7 @@ func (p *Draft) ApprovalReason(s *policy.State) reason.Reason {
 		}
 	}
 	if p.Action.Divert && len(approvalReasons) > 0 {
-		approvalReasons = append(approvalReasons, policy.DiversionROACaution)
+		approvalReasons = append(approvalReasons, record.DiversionROACaution)
 	}
 	return inventory.Needed(approvalReasons)
 }
@@ -85,7 +86,7 @@ func (p *Draft) CheckQuorum(s *policy.State) reason.Reason {
 
 // AddConfirmingCauses adds other detectors' unmitigated attacks that confirm the signal as causes
 // of the new mitigation m. It also records the joint confidence and any contradicting reports in m.
-func (p *Draft) AddConfirmingCauses(d *decision.Decision, m *policy.Mitigation, e policy.Entry) {
+func (p *Draft) AddConfirmingCauses(d *decision.Decision, m *record.Mitigation, e policy.Entry) {
 	if p.Signal == nil {
 		return
 	}
@@ -95,8 +96,8 @@ func (p *Draft) AddConfirmingCauses(d *decision.Decision, m *policy.Mitigation, 
 		if !a.Unanswered || !inventory.Selects(p.SelectedPolicy.Sources, a.Source) {
 			continue
 		}
-		if len(m.Causes) < policy.MaxCauses {
-			m.Causes = append(m.Causes, policy.Cause{Source: a.Source, AttackID: a.AttackID, Since: a.At})
+		if len(m.Causes) < record.MaxCauses {
+			m.Causes = append(m.Causes, record.Cause{Source: a.Source, AttackID: a.AttackID, Since: a.At})
 		} else {
 			m.MoreCauses++
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -76,7 +77,7 @@ func appendSubnets(out []netip.Prefix, p netip.Prefix, length int) []netip.Prefi
 // FindTooWideBlackhole returns an active blackhole route whose prefix is shorter than the
 // safeguards of s permit, together with its mitigation. The safety check in each node's BGP speaker
 // would silently stop announcing such a route.
-func FindTooWideBlackhole(s *policy.State) (*policy.Mitigation, netip.Prefix, bool) {
+func FindTooWideBlackhole(s *policy.State) (*record.Mitigation, netip.Prefix, bool) {
 	sg := s.Safeguards()
 	for m := range stepsInForce(s) {
 		if m.Action.RouteKind() != wanted.RTBH {

@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -67,7 +68,7 @@ func (p *Draft) SourceShareOf(sg *inventory.Safeguards, limit, reserve int, quot
 // mayExceedShare reports whether the draft may exceed its source's share of a budget, up to the
 // reserve for other detectors.
 func (p *Draft) mayExceedShare(quota bool) bool {
-	return p.mayExceedSourceShare || quota && !policy.IsCustomerSource(p.Source)
+	return p.mayExceedSourceShare || quota && !record.IsCustomerSource(p.Source)
 }
 
 // checkSourceShare returns a refusal if the draft's source would exceed its share of the budget.
@@ -85,7 +86,7 @@ func (b *budgetDemand) checkSourceShare(sg *inventory.Safeguards, p *Draft, used
 	if !limited || !b.increasesUsage() || used+b.adds <= most {
 		return reason.Reason{}
 	}
-	if policy.IsCustomerSource(source) {
+	if record.IsCustomerSource(source) {
 		return reason.SourceShare.Textf("%s started %s of %s by itself, %s, and one customer may have %d: %s; withdraw some, or ask the operator",
 			source, format.Plural(used, b.unit), b.owner, b.addedAmountText(), most, explanation)
 	}
@@ -102,7 +103,7 @@ type freedUsage struct{ n, rules, ofCustomer, customerRules, ofSource, sourceRul
 
 // usageFreedBy returns the usage of the mitigations that end when the draft starts.
 func (f *RelatedMitigations) usageFreedBy(p *Draft) (out freedUsage) {
-	add := func(m *policy.Mitigation) {
+	add := func(m *record.Mitigation) {
 		n := len(m.Rules)
 		out.n, out.rules = out.n+1, out.rules+n
 		sameCustomer, sameSource := m.Customer == p.Customer.ID, m.Source == p.Source
@@ -194,7 +195,7 @@ func (p *Draft) checkRouteShares(s *policy.State, r *inventory.Router, room *pol
 	}
 	sg, k := s.Safeguards(), r.Kind()
 	b := budgetDemand{
-		code: reason.RouterBudget, owner: fmt.Sprintf("router %s (group %s)", r.Name, r.Group), unit: policy.RouteWord(k),
+		code: reason.RouterBudget, owner: fmt.Sprintf("router %s (group %s)", r.Name, r.Group), unit: record.RouteWord(k),
 		used: room.Routes, adds: n, limit: room.RoutesStop, setting: "the router's max_prefix",
 	}
 	if n > 0 {
@@ -212,7 +213,7 @@ func (p *Draft) replacedRulesOfSource(s *policy.State) []flowspec.Rule {
 	if len(p.Replaced) == 0 {
 		return p.ReplacedRules
 	}
-	return p.ExclusiveRules(s, slices.DeleteFunc(slices.Clone(p.Replaced), func(m *policy.Mitigation) bool { return m.Source != p.Source }))
+	return p.ExclusiveRules(s, slices.DeleteFunc(slices.Clone(p.Replaced), func(m *record.Mitigation) bool { return m.Source != p.Source }))
 }
 
 // checkEntryShares is like checkRouteShares for the router's table entries. The argument cost is

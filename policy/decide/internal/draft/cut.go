@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -35,7 +36,7 @@ const (
 // The Reason is zero on success. Otherwise its code is reason.NothingLeft, in which case the Cut
 // still lists the exemptions, or reason.TooManyPieces if more than a quarter of the addresses or
 // too many prefixes would be dropped. If sg is nil, the safeguards of s apply.
-func CutTarget(s *policy.State, c inventory.CustomerID, targets []netip.Prefix, sg *inventory.Safeguards) (policy.Cut, reason.Reason) {
+func CutTarget(s *policy.State, c inventory.CustomerID, targets []netip.Prefix, sg *inventory.Safeguards) (record.Cut, reason.Reason) {
 	if sg == nil {
 		sg = s.Safeguards()
 	}
@@ -64,8 +65,8 @@ func CutTarget(s *policy.State, c inventory.CustomerID, targets []netip.Prefix, 
 
 // ExcludeProtectedSpace is like CutTarget without a limit on the number of destinations. targets must be
 // sorted, non-overlapping and of one address family.
-func ExcludeProtectedSpace(s *policy.State, c inventory.CustomerID, targets []netip.Prefix) policy.Cut {
-	if c == policy.UnassignedID {
+func ExcludeProtectedSpace(s *policy.State, c inventory.CustomerID, targets []netip.Prefix) record.Cut {
+	if c == record.UnassignedID {
 		return restrictToUnassigned(s, targets)
 	}
 	var stack [8]space.Mark
@@ -98,7 +99,7 @@ func ExcludeProtectedSpace(s *policy.State, c inventory.CustomerID, targets []ne
 	var w space.Walker
 	w.Run(marks)
 	w.Exempt = space.SortedSet(w.Exempt, space.CompareExemptions)
-	return policy.Cut{Pieces: w.Pieces, Exempt: w.Exempt}
+	return record.Cut{Pieces: w.Pieces, Exempt: w.Exempt}
 }
 
 // KeepLargest splits the sorted prefixes into the n largest and the rest, both sorted. Prefixes
@@ -133,7 +134,7 @@ func KeepLargest(pieces []netip.Prefix, n int, preferred []netip.Prefix) (kept, 
 // At most limit destinations are kept, the largest first. If that would drop more than a quarter of
 // the addresses, the limit is raised as far as necessary. A new mitigation would be refused in that
 // case.
-func RecomputeDestinations(s *policy.State, m *policy.Mitigation, limit int) policy.Cut {
+func RecomputeDestinations(s *policy.State, m *record.Mitigation, limit int) record.Cut {
 	cut := ExcludeProtectedSpace(s, m.Customer, m.Targets)
 	all := space.Intersect(cut.Pieces, m.Cut.Pieces)
 	pieces, given := KeepLargest(all, limit, m.Reported)
@@ -151,7 +152,7 @@ func RecomputeDestinations(s *policy.State, m *policy.Mitigation, limit int) pol
 }
 
 // EqualCuts reports whether a and b have the same destinations and leave out the same prefixes.
-func EqualCuts(a, b *policy.Cut) bool {
+func EqualCuts(a, b *record.Cut) bool {
 	samePrefixes := slices.Equal(a.Pieces, b.Pieces) && slices.Equal(a.Unprotected, b.Unprotected)
 	return a.Rounded == b.Rounded && samePrefixes && slices.Equal(a.Exempt, b.Exempt)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -45,7 +46,7 @@ func (p *Draft) WidenForDiversion(s *policy.State) reason.Reason {
 // resolveDiversionRouters stores the edge routers of a diversion in p.edges. It refuses the draft
 // unless a person requests it, and its destinations are exactly prefixes that can be diverted.
 func (p *Draft) resolveDiversionRouters(s *policy.State) reason.Reason {
-	if p.Origin != policy.FromOperator {
+	if p.Origin != record.FromOperator {
 		return reason.UpstreamUnfit.Textf("only a person may divert traffic to %s: start a manual mitigation", p.Action.Upstreams)
 	}
 	prefixes, edges, refusal := CheckDiversion(s, p.Action, p.Targets)

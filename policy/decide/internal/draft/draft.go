@@ -1,5 +1,5 @@
 // Package draft turns targets, matches and an action into rules. It excludes protected prefixes
-// from the targets, which leaves the destinations (policy.Cut.Pieces), and combines each
+// from the targets, which leaves the destinations (record.Cut.Pieces), and combines each
 // destination with each match. The rules must suit the routers and fit the budgets before a Draft
 // becomes a mitigation.
 package draft
@@ -19,6 +19,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/selection"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -29,7 +30,7 @@ type Draft struct {
 	Signal         *selection.ReportedAttack // nil unless built from a signal
 	needsApproval  bool                      // the policy requires approval
 	SelectedPolicy *inventory.Policy
-	Origin         policy.Origin
+	Origin         record.Origin
 	PolicyName     string
 	Source         string // detector name or customer source
 	// MaxPerHour limits the mitigations that the policy may start per hour. Zero means no limit.
@@ -46,7 +47,7 @@ type Draft struct {
 	// InheritsLifetime is true if lifetime is the remaining lifetime of the replaced mitigation.
 	InheritsLifetime bool
 	Notes            []string
-	Cut              policy.Cut
+	Cut              record.Cut
 	Reason           reason.Reason
 	// ReplacedRules holds the announced rules that the draft's rules replace, which frees capacity.
 	ReplacedRules []flowspec.Rule
@@ -72,7 +73,7 @@ type Draft struct {
 	// active mitigations.
 	FittedVariants []flowspec.Match
 	// Replaced holds the mitigations that end because the draft replaces them.
-	Replaced []*policy.Mitigation
+	Replaced []*record.Mitigation
 	// mayExceedSourceShare permits the draft to exceed its detector's share of a budget.
 	mayExceedSourceShare bool
 	// Proposed is true if the rules come from a detector's proposal. They drop some legitimate
@@ -95,7 +96,7 @@ type Draft struct {
 	OriginalMatches []flowspec.Match
 	// Edges holds the edge routers that forward blackhole routes to the providers.
 	Edges []string
-	// fallback is the action to use while the scrubber is unavailable; see policy.Diversion.
+	// fallback is the action to use while the scrubber is unavailable; see record.Diversion.
 	fallback attack.Action
 	// LimitShares divides a rate limit among the destinations. If it is empty, the limit is divided
 	// by destination size.
@@ -172,7 +173,7 @@ func (c *PolicySelection) NewDraft(s *policy.State, sig *selection.ReportedAttac
 	sg := s.Safeguards()
 	p := &Draft{
 		ObserveOnly: pol.Mode == inventory.ModeObserve, needsApproval: pol.AsksAtStart(), Signal: sig, SelectedPolicy: pol,
-		Origin: policy.FromPolicy, PolicyName: pol.Name, Source: sig.Source, MaxPerHour: pol.MaxPerHour, Vector: sig.Vector, Customer: c.Customer, Targets: c.targets,
+		Origin: record.FromPolicy, PolicyName: pol.Name, Source: sig.Source, MaxPerHour: pol.MaxPerHour, Vector: sig.Vector, Customer: c.Customer, Targets: c.targets,
 		Variants: c.Variants, OriginalMatches: c.originalMatches, Action: c.action, Groups: pol.Groups, Lifetime: pol.LifetimeUnder(sg), Notes: c.notes,
 		Confidence: sig.JointConfidence, MinConfidence: first.MinConfidence, holdDown: pol.Quiet, relax: pol.Relax,
 	}
@@ -217,9 +218,9 @@ func (p *Draft) startReason() reason.Reason {
 func MatchesForSignal(sig *attack.Signal, a attack.Action, f flowspec.Family) ([]flowspec.Match, []string, reason.Reason) {
 	switch a.RouteKind() {
 	case wanted.RTBH:
-		return policy.MatchAll(f), []string{BlackholeNote}, reason.Reason{}
+		return record.MatchAll(f), []string{BlackholeNote}, reason.Reason{}
 	case wanted.Upstream: // The notes depend on the upstreams; see UpstreamNotes.
-		return policy.MatchAll(f), nil, reason.Reason{}
+		return record.MatchAll(f), nil, reason.Reason{}
 	case wanted.FlowSpec:
 	}
 	info, _ := attack.InfoOf(sig.Vector)
@@ -233,8 +234,8 @@ func MatchesForSignal(sig *attack.Signal, a attack.Action, f flowspec.Family) ([
 
 // IsSatisfiedBy reports whether the mitigation m belongs to the draft's policy and already does
 // what the draft requires on all of its targets, or did so at its first escalation step.
-func (p *Draft) IsSatisfiedBy(m *policy.Mitigation) bool {
-	samePolicy := m.Origin == policy.FromPolicy && m.Policy == p.PolicyName
+func (p *Draft) IsSatisfiedBy(m *record.Mitigation) bool {
+	samePolicy := m.Origin == record.FromPolicy && m.Policy == p.PolicyName
 	if !samePolicy || !hasSameFirstStep(m, p.Action, p.Groups, p.attackMatches()) || !TargetsWithin(p.Targets, m.Targets) {
 		return false
 	}
@@ -264,7 +265,7 @@ func TargetsWithin(targets, outer []netip.Prefix) bool {
 
 // hasSameFirstStep reports whether the first escalation step of m has the given action, router
 // groups and matches. Destinations are not compared.
-func hasSameFirstStep(m *policy.Mitigation, a attack.Action, groups []string, variants []flowspec.Match) bool {
+func hasSameFirstStep(m *record.Mitigation, a attack.Action, groups []string, variants []flowspec.Match) bool {
 	return FirstAction(m).Stated() == a.Stated() && slices.Equal(m.Groups, groups) && SameMatches(m.AttackMatches(), variants)
 }
 
@@ -284,21 +285,21 @@ func SameMatches(had, now []flowspec.Match) bool {
 }
 
 // NewMitigation builds the rules of the draft, and returns the record of a new active mitigation.
-func (p *Draft) NewMitigation(s *policy.State, e policy.Entry) (*policy.Mitigation, reason.Reason) {
+func (p *Draft) NewMitigation(s *policy.State, e policy.Entry) (*record.Mitigation, reason.Reason) {
 	rules, r := MakeRules(p.RuleParts(), p.Action, p.LimitShares)
 	if r.Code != "" {
 		return nil, r
 	}
-	var near []policy.NearMiss
+	var near []record.NearMiss
 	if p.Signal != nil {
 		near = selection.NearMisses(s, p.Signal, p.Customer, p.SelectedPolicy)
 	}
-	m := &policy.Mitigation{
+	m := &record.Mitigation{
 		NearMisses: near,
 		ID:         s.NextID(), Customer: p.Customer.ID, Origin: p.Origin, Source: p.Source,
 		Targets: slices.Clone(p.Targets), Variants: p.Variants, Matches: p.OriginalMatches, Cut: p.Cut, Rules: rules,
 		Notes: slices.Concat(p.UpstreamNotes(s), p.Notes), Edges: p.Edges,
-		Lifetime: p.Lifetime, Created: e.At, Expires: e.At.Add(p.Lifetime), By: e.By, Reason: p.startReason(), Phase: policy.Active,
+		Lifetime: p.Lifetime, Created: e.At, Expires: e.At.Add(p.Lifetime), By: e.By, Reason: p.startReason(), Phase: record.Active,
 		Policy: p.PolicyName, Vector: p.Vector, Groups: slices.Clone(p.Groups), Action: p.Action,
 		Ladder: slices.Clone(p.Ladder), Quiet: p.holdDown, Relax: p.relax, Diversion: p.diversion(),
 	}
@@ -314,5 +315,5 @@ func (p *Draft) NewMitigation(s *policy.State, e policy.Entry) (*policy.Mitigati
 
 // ObserveDecision returns a decision with the verdict Observed, the reason r and no changes.
 func ObserveDecision(r reason.Reason) decision.Decision {
-	return decision.Decision{Verdict: policy.Verdict{Kind: policy.Observed, Reason: r}}
+	return decision.Decision{Verdict: record.Verdict{Kind: record.Observed, Reason: r}}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // MeasurementText formats the rates and the confidence of a signal in parentheses. It returns "" if
@@ -31,23 +32,23 @@ func MeasurementText(sig *attack.Signal) string {
 }
 
 // CauseList formats the listed causes of m for use in a message.
-func CauseList(m *policy.Mitigation) string {
-	return reason.List(m.Causes, func(c policy.Cause) string { return fmt.Sprintf("%q of %s", c.AttackID, c.Source) })
+func CauseList(m *record.Mitigation) string {
+	return reason.List(m.Causes, func(c record.Cause) string { return fmt.Sprintf("%q of %s", c.AttackID, c.Source) })
 }
 
 // RecordReplacement adds an event to the history of m that names the mitigations it replaces and
 // their causes. It modifies m, which must be an unshared copy.
-func RecordReplacement(m *policy.Mitigation, replaced []*policy.Mitigation, suffix string, e policy.Entry) {
-	text := reason.List(replaced, func(g *policy.Mitigation) string {
+func RecordReplacement(m *record.Mitigation, replaced []*record.Mitigation, suffix string, e policy.Entry) {
+	text := reason.List(replaced, func(g *record.Mitigation) string {
 		switch {
 		case len(g.Causes) > 0:
 			return fmt.Sprintf("M%d (%s, for attack %s)", g.ID, g.Action, CauseList(g))
-		case g.Origin == policy.FromOperator:
+		case g.Origin == record.FromOperator:
 			return fmt.Sprintf("M%d (%s, requested by %s)", g.ID, g.Action, g.By)
 		}
 		return fmt.Sprintf("M%d (%s)", g.ID, g.Action)
 	})
-	m.AddEvent(policy.Event{At: e.At, What: policy.EventTookOver, By: e.By, Code: reason.Merged, Text: "replaces " + text + suffix})
+	m.AddEvent(record.Event{At: e.At, What: record.EventTookOver, By: e.By, Code: reason.Merged, Text: "replaces " + text + suffix})
 }
 
 // ExplanationText returns the detector's explanation in brackets, for appending to a message. It
@@ -61,8 +62,8 @@ func ExplanationText(sig *attack.Signal) string {
 
 // RecordRevision records in m the detector's reason for revising the rules, if revision is not
 // empty. m must be an unshared copy.
-func RecordRevision(m *policy.Mitigation, revision string, e policy.Entry) {
+func RecordRevision(m *record.Mitigation, revision string, e policy.Entry) {
 	if revision != "" {
-		m.AddEvent(policy.Event{At: e.At, What: policy.EventRevised, By: e.By, Code: reason.Mitigated, Text: revision})
+		m.AddEvent(record.Event{At: e.At, What: record.EventRevised, By: e.By, Code: reason.Mitigated, Text: revision})
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/decision"
 	"github.com/tidegate/tidegate/policy/decide/internal/selection"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -18,7 +19,7 @@ import (
 // the similar active mitigations inside that prefix. It returns nil unless the reported targets
 // there are dense enough for the aggregator j. The draft must not have been adapted by
 // MakeEnforceable yet.
-func (p *Draft) aggregateWithNeighbours(s *policy.State, j *Aggregator, current *policy.Mitigation) *Draft {
+func (p *Draft) aggregateWithNeighbours(s *policy.State, j *Aggregator, current *record.Mitigation) *Draft {
 	around, err := p.Targets[0].Addr().Prefix(min(j.minPrefixLen, p.Targets[0].Bits()))
 	if err != nil {
 		return nil
@@ -58,7 +59,7 @@ func (p *Draft) aggregateWithNeighbours(s *policy.State, j *Aggregator, current 
 // similarMitigations returns the active mitigations that are similar to the draft and lie inside
 // the given prefix, except for the attack's current mitigation. It also returns their reported
 // targets together with those of the draft.
-func (p *Draft) similarMitigations(s *policy.State, current *policy.Mitigation, around netip.Prefix) (similar []*policy.Mitigation, reported []netip.Prefix) {
+func (p *Draft) similarMitigations(s *policy.State, current *record.Mitigation, around netip.Prefix) (similar []*record.Mitigation, reported []netip.Prefix) {
 	reported = slices.Clone(p.ReportedTargets())
 	for m := range s.ActiveNear(p.Customer.ID, []netip.Prefix{around}, true) {
 		if m != current && p.isSimilarTo(m) && space.Covered(m.Targets, []netip.Prefix{around}) {
@@ -73,9 +74,9 @@ func (p *Draft) similarMitigations(s *policy.State, current *policy.Mitigation, 
 // vector, action, groups and matches as the draft. A mitigation that has been at an upstream
 // blackhole step is never similar, because an aggregate that replaced it would not restore that
 // step.
-func (p *Draft) isSimilarTo(m *policy.Mitigation) bool {
-	samePolicy := m.Origin == policy.FromPolicy && m.Policy == p.PolicyName && m.Vector == p.Vector
-	atFirstStep := m.Phase == policy.Active && m.Step == 0 && m.Hold.For == 0
+func (p *Draft) isSimilarTo(m *record.Mitigation) bool {
+	samePolicy := m.Origin == record.FromPolicy && m.Policy == p.PolicyName && m.Vector == p.Vector
+	atFirstStep := m.Phase == record.Active && m.Step == 0 && m.Hold.For == 0
 	if !samePolicy || !atFirstStep {
 		return false
 	}
@@ -85,12 +86,12 @@ func (p *Draft) isSimilarTo(m *policy.Mitigation) bool {
 
 // AbsorbReplacedMitigations ends the mitigations that the draft replaces, in the same decision, and
 // moves their attacks to m.
-func (p *Draft) AbsorbReplacedMitigations(s *policy.State, d *decision.Decision, m *policy.Mitigation, e policy.Entry) {
+func (p *Draft) AbsorbReplacedMitigations(s *policy.State, d *decision.Decision, m *record.Mitigation, e policy.Entry) {
 	if len(p.Replaced) == 0 {
 		return
 	}
 	InheritCauses(d, s, m, p.Replaced, e)
-	ids := make([]policy.MitigationID, 0, len(p.Replaced))
+	ids := make([]record.MitigationID, 0, len(p.Replaced))
 	for _, g := range p.Replaced {
 		ids = append(ids, g.ID)
 		if g.Blocked.Code == reason.NotApproved {
@@ -100,9 +101,9 @@ func (p *Draft) AbsorbReplacedMitigations(s *policy.State, d *decision.Decision,
 		if g.Capped.Code != "" {
 			m.Capped = g.Capped
 		}
-		d.EndMitigation(g, policy.EndSuperseded, fmt.Sprintf("M%d takes its place at %s", m.ID, space.List(m.Targets)), e)
+		d.EndMitigation(g, record.EndSuperseded, fmt.Sprintf("M%d takes its place at %s", m.ID, space.List(m.Targets)), e)
 	}
-	text := fmt.Sprintf("takes the place of %s", policy.MitigationList(ids))
+	text := fmt.Sprintf("takes the place of %s", record.MitigationList(ids))
 	m.Notes = append(m.Notes, text)
 	RecordReplacement(m, p.Replaced, " at "+space.List(m.Targets), e)
 	d.Verdict.Reason.Text += "; it " + text
@@ -110,16 +111,16 @@ func (p *Draft) AbsorbReplacedMitigations(s *policy.State, d *decision.Decision,
 
 // InheritCauses moves the ongoing attacks of the replaced mitigations (the argument from) to their
 // replacement m, as its causes. It modifies m, which must be an unshared copy.
-func InheritCauses(d *decision.Decision, s *policy.State, m *policy.Mitigation, from []*policy.Mitigation, e policy.Entry) {
-	moved := map[policy.Cause]bool{}
-	give := func(a *policy.Attack) {
-		key := policy.Cause{Source: a.Source, AttackID: a.AttackID}
-		if moved[key] || a.Ended || selection.HasAttackCause(m, a.Source, a.AttackID) || !slices.ContainsFunc(from, func(g *policy.Mitigation) bool { return g.ID == a.Mitigation }) {
+func InheritCauses(d *decision.Decision, s *policy.State, m *record.Mitigation, from []*record.Mitigation, e policy.Entry) {
+	moved := map[record.Cause]bool{}
+	give := func(a *record.Attack) {
+		key := record.Cause{Source: a.Source, AttackID: a.AttackID}
+		if moved[key] || a.Ended || selection.HasAttackCause(m, a.Source, a.AttackID) || !slices.ContainsFunc(from, func(g *record.Mitigation) bool { return g.ID == a.Mitigation }) {
 			return
 		}
 		moved[key] = true
-		if len(m.Causes) < policy.MaxCauses {
-			m.Causes = append(slices.Clip(m.Causes), policy.Cause{Source: a.Source, AttackID: a.AttackID, Since: a.At})
+		if len(m.Causes) < record.MaxCauses {
+			m.Causes = append(slices.Clip(m.Causes), record.Cause{Source: a.Source, AttackID: a.AttackID, Since: a.At})
 		} else {
 			m.MoreCauses++
 		}

@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -26,9 +26,9 @@ func (a ScopedAction) IsWeakerThan(o ScopedAction) bool {
 // isSupersededBy reports whether m belongs to a policy, certainly blocks less than the other
 // action, and matches only packets that the other action matches too. Such a mitigation can end
 // when the other one starts.
-func isSupersededBy(m *policy.Mitigation, other ScopedAction) bool {
+func isSupersededBy(m *record.Mitigation, other ScopedAction) bool {
 	scope := ScopedActionOf(m)
-	if m.Origin != policy.FromPolicy || m.Action.Continue || other.action.Continue {
+	if m.Origin != record.FromPolicy || m.Action.Continue || other.action.Continue {
 		return false
 	}
 	return scope.IsWeakerThan(other) && scope.IsCoveredBy(other)
@@ -57,9 +57,9 @@ func GroupsSubset(a, b []string) bool {
 }
 
 // Precedence returns the value that Mitigation.Precedence will have for the draft.
-func (p *Draft) Precedence() policy.Origin {
-	if policy.IsCustomerSource(p.Source) {
-		return policy.FromPolicy
+func (p *Draft) Precedence() record.Origin {
+	if record.IsCustomerSource(p.Source) {
+		return record.FromPolicy
 	}
 	return p.Origin
 }
@@ -67,5 +67,5 @@ func (p *Draft) Precedence() policy.Origin {
 // LimitedToBudgetShare reports whether the draft may use only part of each budget. That applies to
 // policies and customers, but not to operators.
 func (p *Draft) LimitedToBudgetShare() bool {
-	return p.Origin == policy.FromPolicy || policy.IsCustomerSource(p.Source)
+	return p.Origin == record.FromPolicy || record.IsCustomerSource(p.Source)
 }

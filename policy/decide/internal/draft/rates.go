@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -71,8 +72,8 @@ func reportedTrafficShare(shares []attack.LimitShare, p netip.Prefix) (sum float
 // LimitSharesOf reconstructs the traffic shares from which the rules of m were built, so that they
 // survive a recomputation after an approval or a new link. It returns nil if the limit is divided
 // by size.
-func LimitSharesOf(m *policy.Mitigation) []attack.LimitShare {
-	policyRateLimit := m.Origin == policy.FromPolicy && m.Action.Kind == attack.RateLimit
+func LimitSharesOf(m *record.Mitigation) []attack.LimitShare {
+	policyRateLimit := m.Origin == record.FromPolicy && m.Action.Kind == attack.RateLimit
 	if !policyRateLimit || len(m.Cut.Pieces) < 2 || len(m.Rules) == 0 {
 		return nil
 	}
@@ -97,7 +98,7 @@ func RatesByDestination(rules []flowspec.Rule) map[netip.Prefix]float64 {
 	rates := map[netip.Prefix]float64{}
 	for i := range rules {
 		dst, _ := rules[i].Match.Destination()
-		rates[dst] += policy.RateOf(&rules[i])
+		rates[dst] += record.RateOf(&rules[i])
 	}
 	return rates
 }
@@ -152,12 +153,12 @@ func (s rateSplit) divisor(p netip.Prefix, rules int) float64 {
 // CombinedRateNotes returns notes on the total rate that can pass where the draft's rate limit
 // overlaps other rate limits, since routers police each one separately. It ignores the mitigation
 // in the argument ending, and those that the draft replaces.
-func (p *Draft) CombinedRateNotes(s *policy.State, ending *policy.Mitigation) []string {
+func (p *Draft) CombinedRateNotes(s *policy.State, ending *record.Mitigation) []string {
 	if p.Action.Holds() != attack.HoldSome || p.Action.Continue {
 		return nil
 	}
 	draftScope := p.ScopedAction()
-	var around []*policy.Mitigation // limits that the draft sorts before
+	var around []*record.Mitigation // limits that the draft sorts before
 	var inner []ScopedAction        // limits that sort before the draft
 	for m := range s.ActiveNear(p.Customer.ID, p.Cut.Pieces, true) {
 		if m == ending || m.Action.Kind != p.Action.Kind || slices.Contains(p.Replaced, m) {

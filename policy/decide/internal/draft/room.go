@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -30,7 +31,7 @@ func isCapacityRefusal(c reason.Code) bool {
 // The argument unfitted is p as it was before MakeEnforceable, and found holds the mitigations
 // related to p. An aggregate that would need approval is not used, because the neighbouring
 // addresses would then have to wait for that approval too.
-func (p *Draft) AdmitOrAggregate(s *policy.State, unfitted *Draft, found RelatedMitigations, current *policy.Mitigation, onlyCause bool) (*Draft, RelatedMitigations, reason.Reason) {
+func (p *Draft) AdmitOrAggregate(s *policy.State, unfitted *Draft, found RelatedMitigations, current *record.Mitigation, onlyCause bool) (*Draft, RelatedMitigations, reason.Reason) {
 	if p.SelectedPolicy == nil || p.Action.Kind == attack.RTBH || p.Proposed {
 		// A blackhole is never aggregated, because that would cut off addresses that are not
 		// attacked.
@@ -99,7 +100,7 @@ func (p *Draft) isLowRisk() bool {
 
 // tryAggregateWithNeighbours returns the draft that aggregateWithNeighbours builds, and its related
 // mitigations, if that draft can start without approval. Otherwise it returns nil.
-func (p *Draft) tryAggregateWithNeighbours(s *policy.State, j *Aggregator, current *policy.Mitigation, onlyCause bool) (*Draft, RelatedMitigations) {
+func (p *Draft) tryAggregateWithNeighbours(s *policy.State, j *Aggregator, current *record.Mitigation, onlyCause bool) (*Draft, RelatedMitigations) {
 	wider := p.aggregateWithNeighbours(s, j, current)
 	if wider == nil {
 		return nil, RelatedMitigations{}
@@ -122,7 +123,7 @@ func (p *Draft) withOneRule() *Draft {
 // tryAggregateTargets aggregates the draft's targets into ever fewer prefixes until it can start,
 // and returns the resulting draft and its related mitigations. It returns nil if aggregation does
 // not help. The draft must not have been adapted by MakeEnforceable yet.
-func (p *Draft) tryAggregateTargets(s *policy.State, current *policy.Mitigation, onlyCause bool) (*Draft, RelatedMitigations) {
+func (p *Draft) tryAggregateTargets(s *policy.State, current *record.Mitigation, onlyCause bool) (*Draft, RelatedMitigations) {
 	for n := len(p.Targets) / 2; n >= 1; n /= 2 {
 		trial := *p
 		if trial.Reported == nil {
@@ -140,7 +141,7 @@ func (p *Draft) tryAggregateTargets(s *policy.State, current *policy.Mitigation,
 
 // makeEnforceableAndAdmit makes the draft enforceable, and returns its related mitigations and
 // whether it can start immediately, without approval.
-func (p *Draft) makeEnforceableAndAdmit(s *policy.State, current *policy.Mitigation, onlyCause bool) (RelatedMitigations, bool) {
+func (p *Draft) makeEnforceableAndAdmit(s *policy.State, current *record.Mitigation, onlyCause bool) (RelatedMitigations, bool) {
 	if !p.excludeExceptedTargets(s) || p.MakeEnforceable(s).Code != "" || p.ApprovalReason(s).Code != "" {
 		return RelatedMitigations{}, false
 	}
@@ -152,12 +153,12 @@ func (p *Draft) makeEnforceableAndAdmit(s *policy.State, current *policy.Mitigat
 // whose length is bits. The merged draft replaces them, which saves mitigations and, if necessary,
 // rules. It tries the nearest mitigation first, and then all of them, up to the number of
 // destinations that a mitigation may have. It returns nil if merging does not help.
-func (p *Draft) tryMergeWithSimilar(s *policy.State, j *Aggregator, current *policy.Mitigation, onlyCause bool, bits int, refusal reason.Reason) (*Draft, RelatedMitigations) {
+func (p *Draft) tryMergeWithSimilar(s *policy.State, j *Aggregator, current *record.Mitigation, onlyCause bool, bits int, refusal reason.Reason) (*Draft, RelatedMitigations) {
 	around, err := p.Targets[0].Addr().Prefix(min(bits, p.Targets[0].Bits()))
 	if err != nil {
 		return nil, RelatedMitigations{}
 	}
-	var similar []*policy.Mitigation
+	var similar []*record.Mitigation
 	if bits == 0 { // Consider all mitigations of the customer.
 		for m := range s.ActiveOf(p.Customer.ID) {
 			if m != current && p.isSimilarTo(m) && space.FamilyOf(m.Targets[0]) == space.FamilyOf(around) {
@@ -168,12 +169,12 @@ func (p *Draft) tryMergeWithSimilar(s *policy.State, j *Aggregator, current *pol
 		similar, _ = p.similarMitigations(s, current, around)
 	}
 	// Merging must not cover addresses that a mitigation leaves unprotected.
-	similar = slices.DeleteFunc(similar, func(m *policy.Mitigation) bool { return len(m.Cut.Unprotected) > 0 })
+	similar = slices.DeleteFunc(similar, func(m *record.Mitigation) bool { return len(m.Cut.Unprotected) > 0 })
 	if len(similar) == 0 {
 		return nil, RelatedMitigations{}
 	}
 	at := p.Targets[0].Addr()
-	slices.SortStableFunc(similar, func(a, b *policy.Mitigation) int {
+	slices.SortStableFunc(similar, func(a, b *record.Mitigation) int {
 		return cmp.Compare(space.CommonBits(at, b.Targets[0].Addr()), space.CommonBits(at, a.Targets[0].Addr()))
 	})
 	similar = similar[:min(len(similar), max(1, s.Safeguards().MaxPieces))]
@@ -188,7 +189,7 @@ func (p *Draft) tryMergeWithSimilar(s *policy.State, j *Aggregator, current *pol
 // tryMergeWith returns a draft for the targets of p and of the similar mitigations, aggregated as
 // far as is necessary for it to start. It returns nil if that is impossible. refusal is the reason
 // why p could not start alone.
-func (p *Draft) tryMergeWith(s *policy.State, j *Aggregator, similar []*policy.Mitigation, current *policy.Mitigation, onlyCause bool, refusal reason.Reason) (*Draft, RelatedMitigations) {
+func (p *Draft) tryMergeWith(s *policy.State, j *Aggregator, similar []*record.Mitigation, current *record.Mitigation, onlyCause bool, refusal reason.Reason) (*Draft, RelatedMitigations) {
 	next := *p
 	next.Replaced, next.ReplacedRules = similar, next.ExclusiveRules(s, similar)
 	next.Notes = append(slices.Clip(next.Notes), fmt.Sprintf("put together with what is near, for want of room (%s): %s", refusal.Code, refusal.Text))
@@ -226,7 +227,7 @@ func (p *Draft) tryMergeWith(s *policy.State, j *Aggregator, similar []*policy.M
 // ExclusiveRules returns the rules of the given mitigations that no other mitigation shares, and
 // that are therefore withdrawn when they end. It omits rules whose address family or BGP sessions
 // differ from the draft's, because they free no capacity for the draft.
-func (p *Draft) ExclusiveRules(s *policy.State, ms []*policy.Mitigation) []flowspec.Rule {
+func (p *Draft) ExclusiveRules(s *policy.State, ms []*record.Mitigation) []flowspec.Rule {
 	var out []flowspec.Rule
 	for _, m := range ms {
 		if m.Action.RouteKind() != p.Action.RouteKind() || m.Action.Upstreams != p.Action.Upstreams ||
@@ -244,6 +245,6 @@ func (p *Draft) ExclusiveRules(s *policy.State, ms []*policy.Mitigation) []flows
 
 // AddressCountText formats the number of addresses in ps, for example "4 addresses".
 func AddressCountText(ps []netip.Prefix) string {
-	n := policy.AddressCount(ps)
+	n := record.AddressCount(ps)
 	return fmt.Sprintf("%.10g %s", n, reason.Choose(int(n), "address", "addresses"))
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/decision"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -126,7 +127,7 @@ func (p *Draft) fitMatchesToRouter(r *inventory.Router, prof *profile.Profile) r
 	changed := false
 	// A policy, or a request that names an attack vector, does not ask for specific rules. If some
 	// of the vector's rules are unsupported, the others are still useful.
-	ofVector := p.Origin == policy.FromPolicy || p.Vector != ""
+	ofVector := p.Origin == record.FromPolicy || p.Vector != ""
 	var refusal reason.Reason // returned if no useful rule remains
 	for _, v := range p.Variants {
 		rule := flowspec.Rule{Actions: actions}

@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -108,7 +109,7 @@ func (p *Draft) checkCapacityOf(s *policy.State, r *inventory.Router, n int, cos
 	room := s.Room(r)
 	if room.Routes+n > room.RoutesStop && !p.narrowsWithoutMoreRules() {
 		return reason.RouterBudget.Textf("router %s (group %s) has %s and may have %d (%s): %d more %s not fit",
-			r.Name, r.Group, format.Plural(room.Routes, policy.RouteWord(r.Kind())), room.RoutesStop, RouteLimitText(r, room), n, reason.Choose(n, "does", "do"))
+			r.Name, r.Group, format.Plural(room.Routes, record.RouteWord(r.Kind())), room.RoutesStop, RouteLimitText(r, room), n, reason.Choose(n, "does", "do"))
 	}
 	if reason := p.checkRouteShares(s, r, &room, n); reason.Code != "" || room.EntriesStop == 0 {
 		return reason

@@ -9,6 +9,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -31,11 +32,11 @@ func ResolveScrubber(s *policy.State, a attack.Action, f flowspec.Family) (attac
 
 // diversion returns the Diversion of the mitigation that the draft starts. It is zero unless the
 // action redirects to a scrubber.
-func (p *Draft) diversion() policy.Diversion {
+func (p *Draft) diversion() record.Diversion {
 	if p.Action.Scrubber == "" {
-		return policy.Diversion{}
+		return record.Diversion{}
 	}
-	v := policy.Diversion{Scrubber: p.Action.Scrubber, Fallback: p.fallback}
+	v := record.Diversion{Scrubber: p.Action.Scrubber, Fallback: p.fallback}
 	for _, m := range p.Replaced {
 		v.Rate += m.Diversion.Rate
 	}
@@ -48,7 +49,7 @@ func (p *Draft) diversion() policy.Diversion {
 // CheckScrubberAdmission returns a refusal if the draft's scrubber accepts no new traffic. old is
 // the mitigation that the draft replaces, or nil; if it is already diverted to that scrubber,
 // nothing is checked.
-func (p *Draft) CheckScrubberAdmission(s *policy.State, old *policy.Mitigation, e policy.Entry) reason.Reason {
+func (p *Draft) CheckScrubberAdmission(s *policy.State, old *record.Mitigation, e policy.Entry) reason.Reason {
 	name := p.Action.Scrubber
 	if name == "" || old != nil && old.DivertedTo(name) {
 		return reason.Reason{}
@@ -59,7 +60,7 @@ func (p *Draft) CheckScrubberAdmission(s *policy.State, old *policy.Mitigation, 
 // PrepareManualScrubbing validates a manual redirect to a scrubber and chooses its fallback action.
 // If the draft replaces a mitigation (old) that covers all of the draft's targets, the fallback is
 // that mitigation's FlowSpec action or its own fallback.
-func (p *Draft) PrepareManualScrubbing(s *policy.State, old *policy.Mitigation, e policy.Entry) reason.Reason {
+func (p *Draft) PrepareManualScrubbing(s *policy.State, old *record.Mitigation, e policy.Entry) reason.Reason {
 	if p.Action.Scrubber == "" {
 		return reason.Reason{}
 	}
@@ -70,7 +71,7 @@ func (p *Draft) PrepareManualScrubbing(s *policy.State, old *policy.Mitigation, 
 			p.fallback = earlier[0]
 		}
 	}
-	if p.fallback.Kind == 0 && old != nil && old.Origin == policy.FromPolicy {
+	if p.fallback.Kind == 0 && old != nil && old.Origin == record.FromPolicy {
 		// The policy would not respond to the attack again if the scrubber failed.
 		return reason.ScrubberUnavailable.Textf("M%d would have no fallback if scrubber %s failed: keep it, and add a mitigation with --scrubber", old.ID, p.Action.Scrubber)
 	}
@@ -96,13 +97,13 @@ func ScrubberFlagText(s *policy.State) string {
 
 // ScrubberStepIndex returns the index of the first escalation step of m that diverts to a scrubber,
 // or -1 if there is none.
-func ScrubberStepIndex(m *policy.Mitigation) int {
+func ScrubberStepIndex(m *record.Mitigation) int {
 	return slices.IndexFunc(m.Ladder, func(step inventory.Step) bool { return step.Action.Scrubber != "" })
 }
 
 // ScrubberFallbackActions returns the actions that may replace the scrubber redirect of m, in order of
 // preference.
-func ScrubberFallbackActions(m *policy.Mitigation) []attack.Action {
+func ScrubberFallbackActions(m *record.Mitigation) []attack.Action {
 	var out []attack.Action
 	if m.Diversion.Fallback.Kind != 0 {
 		out = append(out, m.Diversion.Fallback)

@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide/internal/decision"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -80,7 +81,7 @@ func (p *Draft) exemptServicesFromMatches(s *policy.State) reason.Reason {
 // CheckNoNewlyExemptTraffic refuses a draft that replaces m but exempts traffic that m filters or
 // limits, because that traffic would then pass at any rate. The exemptions concern the customer's
 // declared services and the addresses to which it has renumbered.
-func (p *Draft) CheckNoNewlyExemptTraffic(m *policy.Mitigation) reason.Reason {
+func (p *Draft) CheckNoNewlyExemptTraffic(m *record.Mitigation) reason.Reason {
 	if len(p.renumbered) > 0 && m.Action.Holds() != attack.HoldNothing {
 		// The previous step filters traffic to these addresses.
 		return p.renumberedAddressRefusal()
@@ -95,11 +96,11 @@ func (p *Draft) CheckNoNewlyExemptTraffic(m *policy.Mitigation) reason.Reason {
 // ReportExemptServices returns d with a remark in the verdict if the signal reports an attack on a
 // service that the mitigation exempts.
 func ReportExemptServices(d decision.Decision, s *policy.State, sig *attack.Signal) decision.Decision {
-	if d.Verdict.Kind != policy.Mitigated && d.Verdict.Kind != policy.Merged || len(sig.DestinationPorts) == 0 {
+	if d.Verdict.Kind != record.Mitigated && d.Verdict.Kind != record.Merged || len(sig.DestinationPorts) == 0 {
 		return d
 	}
 	m, ok := s.Mitigation(d.Verdict.Mitigation)
-	if i := slices.IndexFunc(d.Mitigations, func(m *policy.Mitigation) bool { return m.ID == d.Verdict.Mitigation }); i >= 0 {
+	if i := slices.IndexFunc(d.Mitigations, func(m *record.Mitigation) bool { return m.ID == d.Verdict.Mitigation }); i >= 0 {
 		m, ok = d.Mitigations[i], true
 	}
 	if !ok || len(m.Services) == 0 {
@@ -142,14 +143,14 @@ func (p *Draft) ScopedAction() ScopedAction {
 }
 
 // ScopedActionOf returns the action of m together with the traffic that it applies to.
-func ScopedActionOf(m *policy.Mitigation) ScopedAction {
+func ScopedActionOf(m *record.Mitigation) ScopedAction {
 	matches := func(piece netip.Prefix) []flowspec.Match { return matchesAt(m, piece) }
 	rate := func(piece netip.Prefix) float64 { return rateAt(m, piece) }
 	return ScopedAction{m.Action, m.Cut.Pieces, matches, rate, m.Groups}
 }
 
 // PartsOf returns one part for each destination of m, with the matches that apply there.
-func PartsOf(m *policy.Mitigation) []attack.Part {
+func PartsOf(m *record.Mitigation) []attack.Part {
 	parts := make([]attack.Part, 0, len(m.Cut.Pieces))
 	for _, p := range m.Cut.Pieces {
 		parts = append(parts, attack.Part{Pieces: []netip.Prefix{p}, Matches: matchesAt(m, p)})
@@ -158,17 +159,17 @@ func PartsOf(m *policy.Mitigation) []attack.Part {
 }
 
 // rateAt returns the rate that each rule of m for the given destination lets through.
-func rateAt(m *policy.Mitigation, piece netip.Prefix) float64 {
+func rateAt(m *record.Mitigation, piece netip.Prefix) float64 {
 	for i := range m.Rules {
 		if dst, ok := m.Rules[i].Match.Destination(); ok && dst == piece {
-			return policy.RateOf(&m.Rules[i])
+			return record.RateOf(&m.Rules[i])
 		}
 	}
 	return m.Action.Limit()
 }
 
 // matchesAt returns the matches that m applies at the given destination.
-func matchesAt(m *policy.Mitigation, piece netip.Prefix) []flowspec.Match {
+func matchesAt(m *record.Mitigation, piece netip.Prefix) []flowspec.Match {
 	if len(m.Services) == 0 {
 		return m.Variants
 	}

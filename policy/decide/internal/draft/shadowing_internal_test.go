@@ -5,15 +5,15 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestFindShadowing checks that a mark for one address inside the prefix of a discard sorts before
 // the discard exactly if some packet matches both.
 func TestFindShadowing(t *testing.T) {
 	at := netip.MustParsePrefix("203.0.113.7/32")
-	block := policy.Cut{Pieces: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}}
+	block := record.Cut{Pieces: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}}
 	for _, tt := range []struct {
 		name, match, discard string
 		want                 ruleOrder
@@ -38,11 +38,11 @@ func TestFindShadowing(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			acts := func(on policy.Cut, match flowspec.Match, a attack.Action) ScopedAction {
-				m := &policy.Mitigation{Cut: on, Variants: []flowspec.Match{match}, Action: a}
+			acts := func(on record.Cut, match flowspec.Match, a attack.Action) ScopedAction {
+				m := &record.Mitigation{Cut: on, Variants: []flowspec.Match{match}, Action: a}
 				return ScopedActionOf(m)
 			}
-			_, got := findShadowing(acts(policy.Cut{Pieces: []netip.Prefix{at}}, m, attack.Action{Kind: attack.Mark}), acts(block, d, attack.Action{Kind: attack.Discard}))
+			_, got := findShadowing(acts(record.Cut{Pieces: []netip.Prefix{at}}, m, attack.Action{Kind: attack.Mark}), acts(block, d, attack.Action{Kind: attack.Discard}))
 			if got != tt.want {
 				t.Errorf("findShadowing(%q, %q) = %d, want %d", tt.match, tt.discard, got, tt.want)
 			}

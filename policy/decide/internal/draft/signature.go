@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/decision"
 	"github.com/tidegate/tidegate/policy/decide/internal/selection"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -21,7 +22,7 @@ func (c *PolicySelection) chooseMatches(s *policy.State, sig *selection.Reported
 	action, trusts := pol.First().Action, pol.TrustHints > 0 && sig.Fallback < selection.WithoutTrust
 	switch {
 	case action.Scrubber != "":
-		c.Variants = policy.MatchAll(family)
+		c.Variants = record.MatchAll(family)
 	case action.RouteKind() != wanted.FlowSpec:
 		c.Variants, c.notes, r = MatchesForSignal(sig.Signal, action, family)
 	case UsesProposal(sig, pol):
@@ -100,12 +101,12 @@ func (c *PolicySelection) permittedMatches(s *policy.State, sig *attack.Signal, 
 	if r := CheckSources(s, matches); r.Code != "" {
 		return nil, r
 	}
-	trial := Draft{Origin: policy.FromPolicy, Targets: c.targets, Cut: policy.Cut{Pieces: c.targets}, Variants: matches, Action: c.action, Groups: c.Policy.Groups}
+	trial := Draft{Origin: record.FromPolicy, Targets: c.targets, Cut: record.Cut{Pieces: c.targets}, Variants: matches, Action: c.action, Groups: c.Policy.Groups}
 	return matches, trial.FitMatchesToRouters(s)
 }
 
 // warnOmitted records a warning that a signature or proposed match gets no rule.
 func warnOmitted(seen *selection.ReportedAttack, detail string) {
-	seen.Warnings = append(seen.Warnings, policy.OmittedSignature+detail)
-	seen.Omitted = append(seen.Omitted, policy.OmittedSignature+detail)
+	seen.Warnings = append(seen.Warnings, record.OmittedSignature+detail)
+	seen.Omitted = append(seen.Omitted, record.OmittedSignature+detail)
 }

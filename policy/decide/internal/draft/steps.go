@@ -5,12 +5,13 @@ import (
 
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // stepsInForce yields, for every active mitigation, its current escalation step and the earlier
 // steps that it keeps in force.
-func stepsInForce(s *policy.State) iter.Seq[*policy.Mitigation] {
-	return func(yield func(*policy.Mitigation) bool) {
+func stepsInForce(s *policy.State) iter.Seq[*record.Mitigation] {
+	return func(yield func(*record.Mitigation) bool) {
 		for m := range s.Active() {
 			for step := range m.InForce {
 				if !yield(step) {
@@ -22,7 +23,7 @@ func stepsInForce(s *policy.State) iter.Seq[*policy.Mitigation] {
 }
 
 // FirstAction returns the action of the first escalation step of m.
-func FirstAction(m *policy.Mitigation) attack.Action {
+func FirstAction(m *record.Mitigation) attack.Action {
 	if len(m.Ladder) > 0 {
 		return m.Ladder[0].Action
 	}

@@ -14,13 +14,14 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/links"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
 // CustomerOf returns the single customer whose official prefixes the targets belong to, or a
 // refusal. targets must be sorted and non-overlapping. Protected and unowned targets are tolerated,
 // because CutTarget excludes them, but are refused if there are no others. For targets in
-// unassigned space it returns a placeholder with the ID policy.UnassignedID.
+// unassigned space it returns a placeholder with the ID record.UnassignedID.
 func CustomerOf(s *policy.State, targets []netip.Prefix, sg *inventory.Safeguards) (*inventory.Customer, reason.Reason) {
 	if s.TargetsUnassigned(targets) {
 		return unassignedCustomer(s, targets, sg)
@@ -211,7 +212,7 @@ func checkTargetWidth(t netip.Prefix, sg *inventory.Safeguards) reason.Reason {
 func (p *Draft) excludeRenumberedAddresses(s *policy.State) reason.Reason {
 	all := p.Action.GivesUp() ||
 		p.Action.Kind == attack.Discard && slices.ContainsFunc(p.Variants, func(m flowspec.Match) bool { return len(m.Components) == 0 })
-	if p.Origin != policy.FromPolicy || !all {
+	if p.Origin != record.FromPolicy || !all {
 		return reason.Reason{}
 	}
 	at := s.MovedPrefixes(p.Customer.ID, p.Cut.Pieces)
@@ -229,7 +230,7 @@ func (p *Draft) excludeRenumberedAddresses(s *policy.State) reason.Reason {
 }
 
 func (p *Draft) renumberedAddressRefusal() reason.Reason {
-	return reason.MovesTo.Textf("%s; no policy does that: start it manually if it has to be", policy.CutsOffMovedText(p.renumbered, string(p.Customer.ID)))
+	return reason.MovesTo.Textf("%s; no policy does that: start it manually if it has to be", record.CutsOffMovedText(p.renumbered, string(p.Customer.ID)))
 }
 
 // refineInfrastructureRefusal changes the code of the refusal r to reason.Infrastructure if the

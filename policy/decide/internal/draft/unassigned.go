@@ -12,12 +12,13 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/decision"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
 // This file holds the conditions for rules toward unassigned addresses. Such an address may be a link
 // that the inventory lacks, so it needs the setting mitigate_unassigned and evidence that it is
-// silent (policy.Entry.Outbound). The mitigations have the customer policy.UnassignedID, and are
+// silent (policy.Entry.Outbound). The mitigations have the customer record.UnassignedID, and are
 // otherwise like those of customers.
 
 const (
@@ -47,13 +48,13 @@ func unassignedCustomer(s *policy.State, targets []netip.Prefix, sg *inventory.S
 			return nil, r
 		}
 	}
-	placeholder, _ := s.CustomerOrUnassigned(policy.UnassignedID)
+	placeholder, _ := s.CustomerOrUnassigned(record.UnassignedID)
 	return placeholder, reason.Reason{}
 }
 
 // restrictToUnassigned is the counterpart of ExcludeProtectedSpace for unassigned space.
-func restrictToUnassigned(s *policy.State, targets []netip.Prefix) policy.Cut {
-	cut := policy.Cut{Pieces: s.MitigableUnassignedIn(targets)}
+func restrictToUnassigned(s *policy.State, targets []netip.Prefix) record.Cut {
+	cut := record.Cut{Pieces: s.MitigableUnassignedIn(targets)}
 	for _, t := range targets {
 		cut.Exempt = append(cut.Exempt, s.ProtectedOverlapping(t)...)
 		if official, owner, owned := s.Owner(t); owned {
@@ -70,7 +71,7 @@ func restrictToUnassigned(s *policy.State, targets []netip.Prefix) policy.Cut {
 // checkUnassignedAction refuses a blackhole in unassigned space, because it would cut off an unknown
 // link completely, and with it the traffic by which that link could be noticed.
 func (p *Draft) checkUnassignedAction() reason.Reason {
-	if p.Customer.ID == policy.UnassignedID && p.Action.RouteKind() != wanted.FlowSpec {
+	if p.Customer.ID == record.UnassignedID && p.Action.RouteKind() != wanted.FlowSpec {
 		return refuseUnassigned(p.Targets, "which is never blackholed; use a FlowSpec rule")
 	}
 	return reason.Reason{}
@@ -106,12 +107,12 @@ func OutboundCheckProblem(destinations []netip.Prefix, e policy.Entry, grace tim
 func CheckUnassignedIsUnused(s *policy.State, d decision.Decision, e policy.Entry) decision.Decision {
 	for _, change := range d.Changes {
 		put, ok := change.(*policy.PutMitigation)
-		if !ok || put.Mitigation.Customer != policy.UnassignedID {
+		if !ok || put.Mitigation.Customer != record.UnassignedID {
 			continue
 		}
 		m := put.Mitigation
 		if old, known := s.Mitigation(m.ID); known {
-			approved := old.Phase == policy.Pending && m.Phase == policy.Active
+			approved := old.Phase == record.Pending && m.Phase == record.Active
 			if !approved && TargetsWithin(m.Cut.Pieces, old.Cut.Pieces) {
 				continue
 			}

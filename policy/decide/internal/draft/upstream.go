@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -65,7 +66,7 @@ func edgeRoutersFor(s *policy.State, upstream string, f flowspec.Family) ([]stri
 	if problem, fix := s.CheckAsked(upstream); problem != "" {
 		return nil, &UpstreamRefusal{code: reason.UnknownUpstream, Problem: problem, remedy: fix}
 	}
-	d, _ := s.Upstream(policy.ProviderOf(upstream))
+	d, _ := s.Upstream(record.ProviderOf(upstream))
 	if !d.TakesHosts(f) {
 		return nil, &UpstreamRefusal{
 			code: reason.UpstreamUnfit,
@@ -96,11 +97,11 @@ func edgeRoutersOf(s *policy.State, d *inventory.Upstream, f flowspec.Family) ([
 
 // RevalidateUpstream returns the edge routers for one of the requested upstreams of m, or the
 // reason why that upstream can no longer be used for m.
-func RevalidateUpstream(m *policy.Mitigation, s *policy.State, upstream string, requested []string) ([]string, *UpstreamRefusal) {
+func RevalidateUpstream(m *record.Mitigation, s *policy.State, upstream string, requested []string) ([]string, *UpstreamRefusal) {
 	f := space.FamilyOf(m.Targets[0])
 	edges, refusal := edgeRoutersFor(s, upstream, f)
 	if refusal == nil {
-		_, refusal = checkClassesCoverAttack(s, policy.OfProvider(requested, policy.ProviderOf(upstream)), KnownAttackMatches(m), f)
+		_, refusal = checkClassesCoverAttack(s, record.OfProvider(requested, record.ProviderOf(upstream)), KnownAttackMatches(m), f)
 	}
 	return edges, refusal
 }
@@ -108,11 +109,11 @@ func RevalidateUpstream(m *policy.Mitigation, s *policy.State, upstream string, 
 // WithUsableUpstreams returns the given escalation action of m without the upstreams that can no
 // longer be used or that drop RPKI-invalid routes. If no upstream would remain, it returns the
 // action unchanged, so that a later check refuses it with the specific reason.
-func WithUsableUpstreams(m *policy.Mitigation, s *policy.State, a attack.Action) attack.Action {
+func WithUsableUpstreams(m *record.Mitigation, s *policy.State, a attack.Action) attack.Action {
 	asked := a.Upstream()
 	left := slices.DeleteFunc(slices.Clone(asked), func(service string) bool {
 		_, refusal := RevalidateUpstream(m, s, service, asked)
-		d, ok := s.Upstream(policy.ProviderOf(service))
+		d, ok := s.Upstream(record.ProviderOf(service))
 		return refusal != nil || ok && d.RPKI == inventory.RPKIOrigin
 	})
 	if len(left) == 0 {
@@ -127,7 +128,7 @@ func RequestsTrafficClass(a attack.Action) bool { return strings.Contains(a.Upst
 
 // KnownAttackMatches returns the matches of the attacks that m mitigates, or nil if m is a
 // blackhole for which they are unknown.
-func KnownAttackMatches(m *policy.Mitigation) []flowspec.Match {
+func KnownAttackMatches(m *record.Mitigation) []flowspec.Match {
 	if all := m.AttackMatches(); m.Action.Kind != attack.RTBH || len(all) > 0 && len(all[0].Components) > 0 {
 		return all
 	}
@@ -139,15 +140,15 @@ func KnownAttackMatches(m *policy.Mitigation) []flowspec.Match {
 func discardedByUpstreams(s *policy.State, upstreams []string, f flowspec.Family) []flowspec.Match {
 	var out []flowspec.Match
 	for _, name := range upstreams {
-		if name == policy.ProviderOf(name) {
-			return policy.MatchAll(f)
+		if name == record.ProviderOf(name) {
+			return record.MatchAll(f)
 		}
 		if m, ok := classMatchByName(s, name, f); ok {
 			out = append(out, m)
 		}
 	}
 	if len(upstreams) == 0 {
-		return policy.MatchAll(f)
+		return record.MatchAll(f)
 	}
 	return out
 }
@@ -157,8 +158,8 @@ func discardedByUpstreams(s *policy.State, upstreams []string, f flowspec.Family
 // instead of a refusal, because such fragments carry no ports and few classes match them.
 func checkClassesCoverAttack(s *policy.State, upstreams []string, attacked []flowspec.Match, f flowspec.Family) (leakNote string, r *UpstreamRefusal) {
 	for _, name := range upstreams {
-		provider := policy.ProviderOf(name)
-		discarded := discardedByUpstreams(s, policy.OfProvider(upstreams, provider), f)
+		provider := record.ProviderOf(name)
+		discarded := discardedByUpstreams(s, record.OfProvider(upstreams, provider), f)
 		for i := range attacked {
 			m := &attacked[i]
 			switch {
@@ -201,11 +202,11 @@ func ServicesHitByBlackhole(s *policy.State, a attack.Action, services []attack.
 // what happens when it ends. It returns nil for other actions.
 func (p *Draft) UpstreamNotes(s *policy.State) []string {
 	if p.Action.Divert {
-		return []string{policy.DiversionEndCaution}
+		return []string{record.DiversionEndCaution}
 	}
 	var notes, whole, full, partial, drop []string
 	for _, name := range p.Action.Upstream() {
-		provider := policy.ProviderOf(name)
+		provider := record.ProviderOf(name)
 		if name != provider {
 			notes = append(notes, fmt.Sprintf("%s discards %s to these addresses, and nothing else; our edge routers pass that on, and discard nothing",
 				name, reason.List(discardedByUpstreams(s, []string{name}, space.FamilyOf(p.Targets[0])), matchText)))
@@ -259,7 +260,7 @@ func NameList(names []string) string { return reason.List(names, strings.Clone) 
 // sharedBlackholeNote returns a note stating that m also blackholes some of the draft's addresses,
 // which therefore stay unreachable until both mitigations end. It returns "" unless both discard
 // all traffic and at least one is an upstream blackhole.
-func (p *Draft) sharedBlackholeNote(m *policy.Mitigation) string {
+func (p *Draft) sharedBlackholeNote(m *record.Mitigation) string {
 	eitherUpstream := p.Action.RouteKind() == wanted.Upstream || m.Action.RouteKind() == wanted.Upstream
 	if !eitherUpstream || !p.Action.GivesUp() || !m.Action.GivesUp() {
 		return ""
@@ -272,7 +273,7 @@ func (p *Draft) sharedBlackholeNote(m *policy.Mitigation) string {
 // customer's last reachable official address of its family. Otherwise it returns "". Protected
 // addresses do not count. It ignores the mitigation in the argument ending, and those that the
 // draft replaces.
-func (p *Draft) lastAddressText(s *policy.State, ending *policy.Mitigation) string {
+func (p *Draft) lastAddressText(s *policy.State, ending *record.Mitigation) string {
 	if p.Action.RouteKind() != wanted.Upstream || !p.Action.GivesUp() {
 		return ""
 	}
@@ -295,12 +296,12 @@ func (p *Draft) lastAddressText(s *policy.State, ending *policy.Mitigation) stri
 // checkUpstreams returns a refusal if the draft exceeds a provider's route limit, or if a policy
 // would blackhole the customer's last address.
 func (f *RelatedMitigations) checkUpstreams(s *policy.State, p *Draft) reason.Reason {
-	if text := p.lastAddressText(s, f.Ending); text != "" && p.Origin == policy.FromPolicy {
+	if text := p.lastAddressText(s, f.Ending); text != "" && p.Origin == record.FromPolicy {
 		return reason.LastAddress.Textf("%s; no policy does that: start it manually, which takes a second person", text)
 	}
 	var seen []string
 	for _, name := range p.Action.Upstream() {
-		d, ok := s.Upstream(policy.ProviderOf(name))
+		d, ok := s.Upstream(record.ProviderOf(name))
 		if !ok || d.MaxRoutes == 0 || slices.Contains(seen, d.Name) {
 			continue
 		}
@@ -311,7 +312,7 @@ func (f *RelatedMitigations) checkUpstreams(s *policy.State, p *Draft) reason.Re
 		}
 		started := 0 // routes from the draft's source
 		for claims := range s.UpstreamClaims(d.Name) {
-			stays := slices.DeleteFunc(slices.Clone(claims), func(o policy.Claim) bool {
+			stays := slices.DeleteFunc(slices.Clone(claims), func(o record.Claim) bool {
 				return !o.Mitigation.AsksUpstream(d.Name) || o.Mitigation == f.Ending || slices.Contains(p.Replaced, o.Mitigation)
 			})
 			if len(stays) == 0 {
@@ -319,7 +320,7 @@ func (f *RelatedMitigations) checkUpstreams(s *policy.State, p *Draft) reason.Re
 				continue
 			}
 			b.used++
-			if slices.ContainsFunc(stays, func(o policy.Claim) bool { return o.Mitigation.Source == p.Source }) {
+			if slices.ContainsFunc(stays, func(o record.Claim) bool { return o.Mitigation.Source == p.Source }) {
 				started++
 			}
 			if at, _ := claims[0].Rule.Match.Destination(); slices.Contains(p.Cut.Pieces, at) {

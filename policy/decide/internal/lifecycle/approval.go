@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/selection"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -39,43 +40,43 @@ func checkPendingLimit(p *draft.Draft, s *policy.State) reason.Reason {
 
 // makePending puts m into the Pending phase and requests approval for its start. m must be an
 // unshared copy.
-func makePending(m *policy.Mitigation, need reason.Reason, sg *inventory.Safeguards, e policy.Entry) {
-	m.Phase = policy.Pending
-	RequestApproval(m, policy.PendingApproval{Kind: policy.AskStart, Why: need}, sg, e)
+func makePending(m *record.Mitigation, need reason.Reason, sg *inventory.Safeguards, e policy.Entry) {
+	m.Phase = record.Pending
+	RequestApproval(m, record.PendingApproval{Kind: record.AskStart, Why: need}, sg, e)
 	m.Expires = m.Awaits.Until
 }
 
 // RequestApproval records the approval request a in m and in its history. m must be an unshared
 // copy. sg may be nil if a.Until is set.
-func RequestApproval(m *policy.Mitigation, a policy.PendingApproval, sg *inventory.Safeguards, e policy.Entry) {
+func RequestApproval(m *record.Mitigation, a record.PendingApproval, sg *inventory.Safeguards, e policy.Entry) {
 	a.By, a.At = e.By, e.At
 	if a.Until.IsZero() {
 		a.Until = e.At.Add(sg.ApproveTimeout())
 	}
 	m.Awaits = a
-	m.AddEvent(policy.Event{
-		At: e.At, What: policy.EventAsked, By: e.By, Code: reason.AwaitsApproval,
+	m.AddEvent(record.Event{
+		At: e.At, What: record.EventAsked, By: e.By, Code: reason.AwaitsApproval,
 		Text: fmt.Sprintf("%s awaits approval until %s: %s", m.DescribeApproval(a), a.Until.UTC().Format(time.RFC3339), a.Why.Text),
 	})
 }
 
 // PendingDecision returns a decision, without changes, which reports that m awaits approval.
-func PendingDecision(m *policy.Mitigation, text string) decision.Decision {
+func PendingDecision(m *record.Mitigation, text string) decision.Decision {
 	return decision.Decision{
-		Verdict: policy.Verdict{Kind: policy.AwaitsApproval, Mitigation: m.ID, Reason: reason.AwaitsApproval.Textf("%s; nothing of it is done before that: "+
+		Verdict: record.Verdict{Kind: record.AwaitsApproval, Mitigation: m.ID, Reason: reason.AwaitsApproval.Textf("%s; nothing of it is done before that: "+
 			"tidegate approval show M%d", text, m.ID)},
-		Mitigations: []*policy.Mitigation{m},
+		Mitigations: []*record.Mitigation{m},
 	}
 }
 
 // MakeSignalPending handles a signal whose mitigation needs approval. The attack joins a matching
 // pending mitigation, or a new one is created. The attack's current mitigation stays until the
 // approval.
-func MakeSignalPending(p *draft.Draft, s *policy.State, f *draft.RelatedMitigations, need reason.Reason, attack *policy.PutAttack, current *policy.Mitigation, e policy.Entry) decision.Decision {
+func MakeSignalPending(p *draft.Draft, s *policy.State, f *draft.RelatedMitigations, need reason.Reason, attack *policy.PutAttack, current *record.Mitigation, e policy.Entry) decision.Decision {
 	if current != nil && current.Capped.Code != "" {
-		return decision.Decision{Verdict: policy.Verdict{Kind: policy.Merged, Mitigation: current.ID, Reason: current.Capped}, Mitigations: []*policy.Mitigation{current}}
+		return decision.Decision{Verdict: record.Verdict{Kind: record.Merged, Mitigation: current.ID, Reason: current.Capped}, Mitigations: []*record.Mitigation{current}}
 	}
-	cause := policy.Cause{Source: attack.Attack.Source, AttackID: attack.Attack.AttackID, Since: e.At}
+	cause := record.Cause{Source: attack.Attack.Source, AttackID: attack.Attack.AttackID, Since: e.At}
 	for m := range s.PendingOf(p.Customer.ID) {
 		if p.IsSatisfiedBy(m) {
 			return joinPending(p, s, m, cause, attack, current, e)
@@ -92,7 +93,7 @@ func MakeSignalPending(p *draft.Draft, s *policy.State, f *draft.RelatedMitigati
 		return decision.Refuse(r)
 	}
 	m.Notes = append(m.Notes, f.Notes...)
-	m.Causes = []policy.Cause{cause}
+	m.Causes = []record.Cause{cause}
 	makePending(m, need, s.Safeguards(), e)
 	d := PendingDecision(m, fmt.Sprintf("%s; M%d (%s) awaits approval: %s", m.Reason.Text, m.ID, format.Plural(len(m.Rules), m.Action.RouteWord()), need.Text))
 	d.Changes = []policy.Change{&policy.PutMitigation{Mitigation: m}}
@@ -106,7 +107,7 @@ func MakeSignalPending(p *draft.Draft, s *policy.State, f *draft.RelatedMitigati
 
 // linkPendingAttack records which mitigation the attack belongs to while m awaits approval. That is
 // the attack's current mitigation if it has one, and m otherwise.
-func linkPendingAttack(d *decision.Decision, current *policy.Mitigation, attack *policy.PutAttack, m *policy.Mitigation) {
+func linkPendingAttack(d *decision.Decision, current *record.Mitigation, attack *policy.PutAttack, m *record.Mitigation) {
 	attack.Attack.Mitigation = m.ID
 	if current != nil {
 		attack.Attack.Mitigation = current.ID
@@ -115,7 +116,7 @@ func linkPendingAttack(d *decision.Decision, current *policy.Mitigation, attack 
 }
 
 // joinPending adds the attack as a cause of the pending mitigation m.
-func joinPending(p *draft.Draft, s *policy.State, m *policy.Mitigation, cause policy.Cause, attack *policy.PutAttack, current *policy.Mitigation, e policy.Entry) decision.Decision {
+func joinPending(p *draft.Draft, s *policy.State, m *record.Mitigation, cause record.Cause, attack *policy.PutAttack, current *record.Mitigation, e policy.Entry) decision.Decision {
 	if selection.HasAttackCause(m, cause.Source, cause.AttackID) {
 		return RepetitionDecision(m)
 	}
@@ -123,9 +124,9 @@ func joinPending(p *draft.Draft, s *policy.State, m *policy.Mitigation, cause po
 		return PendingDecision(m, text)
 	}
 	cp := *m
-	// A cause beyond policy.MaxCauses is not listed, and can be found only through the attack's
+	// A cause beyond record.MaxCauses is not listed, and can be found only through the attack's
 	// record. That record points to the attack's current mitigation, so the attack cannot join m.
-	if len(m.Causes) >= policy.MaxCauses && current != nil {
+	if len(m.Causes) >= record.MaxCauses && current != nil {
 		return RepetitionDecision(m)
 	}
 	AddCause(&cp, cause, p, e)
@@ -143,13 +144,13 @@ func joinPending(p *draft.Draft, s *policy.State, m *policy.Mitigation, cause po
 // DetachFromPending removes the attack from the causes of all pending mitigations, apart from the
 // one whose ID is the argument except. Mitigations that lose their last cause end, and their IDs
 // are returned.
-func DetachFromPending(d *decision.Decision, s *policy.State, attack *policy.PutAttack, except policy.MitigationID, end policy.EndCause, note string, e policy.Entry) (ended []policy.MitigationID) {
+func DetachFromPending(d *decision.Decision, s *policy.State, attack *policy.PutAttack, except record.MitigationID, end record.EndCause, note string, e policy.Entry) (ended []record.MitigationID) {
 	for m := range s.Pending() {
 		if m.ID == except || !selection.HasAttackCause(m, attack.Attack.Source, attack.Attack.AttackID) {
 			continue
 		}
 		RemoveCause(d, m, attack, end, note, e)
-		if d.Mitigations[len(d.Mitigations)-1].Phase == policy.Over {
+		if d.Mitigations[len(d.Mitigations)-1].Phase == record.Over {
 			ended = append(ended, m.ID)
 		}
 	}
@@ -158,15 +159,15 @@ func DetachFromPending(d *decision.Decision, s *policy.State, attack *policy.Put
 
 // DetachMovedAttack removes an attack from all pending mitigations other than the one that it has
 // moved to.
-func DetachMovedAttack(d *decision.Decision, s *policy.State, attack *policy.PutAttack, to policy.MitigationID, e policy.Entry) {
+func DetachMovedAttack(d *decision.Decision, s *policy.State, attack *policy.PutAttack, to record.MitigationID, e policy.Entry) {
 	if s.PendingCount() > 0 {
-		DetachFromPending(d, s, attack, to, policy.EndSuperseded, fmt.Sprintf("the attack moved to M%d", to), e)
+		DetachFromPending(d, s, attack, to, record.EndSuperseded, fmt.Sprintf("the attack moved to M%d", to), e)
 	}
 }
 
 // MakeStartPending returns the decision that stores the manual mitigation m as awaiting approval,
 // or a refusal if too many are pending.
-func MakeStartPending(p *draft.Draft, s *policy.State, m *policy.Mitigation, need reason.Reason, e policy.Entry) decision.Decision {
+func MakeStartPending(p *draft.Draft, s *policy.State, m *record.Mitigation, need reason.Reason, e policy.Entry) decision.Decision {
 	if r := checkPendingLimit(p, s); r.Code != "" {
 		return decision.Refuse(r)
 	}
@@ -182,7 +183,7 @@ func MakeStartPending(p *draft.Draft, s *policy.State, m *policy.Mitigation, nee
 
 // FindIdenticalPending returns the pending mitigation that is identical to p and replaces the same
 // mitigation, or nil.
-func FindIdenticalPending(p *draft.Draft, s *policy.State) *policy.Mitigation {
+func FindIdenticalPending(p *draft.Draft, s *policy.State) *record.Mitigation {
 	for m := range s.PendingOf(p.Customer.ID) {
 		if IdenticalTo(p, m) && m.Replaces == ReplacedID(p) {
 			return m
@@ -193,7 +194,7 @@ func FindIdenticalPending(p *draft.Draft, s *policy.State) *policy.Mitigation {
 
 // MarkBreakGlass records that the required approval of m was bypassed, and limits its lifetime
 // accordingly. m must be an unshared copy.
-func MarkBreakGlass(m *policy.Mitigation, sg *inventory.Safeguards, need reason.Reason, e policy.Entry) {
+func MarkBreakGlass(m *record.Mitigation, sg *inventory.Safeguards, need reason.Reason, e policy.Entry) {
 	m.BreakGlassUntil = e.At.Add(sg.UnapprovedLifetime())
 	m.Lifetime = min(m.Lifetime, sg.UnapprovedLifetime())
 	if until := e.At.Add(m.Lifetime); until.Before(m.Expires) {
@@ -201,8 +202,8 @@ func MarkBreakGlass(m *policy.Mitigation, sg *inventory.Safeguards, need reason.
 		m.Expires = until
 	}
 	m.Expires = m.CapByBreakGlass(m.Expires)
-	m.AddEvent(policy.Event{
-		At: e.At, What: policy.EventBreakGlass, By: e.By, Code: reason.BreakGlass,
+	m.AddEvent(record.Event{
+		At: e.At, What: record.EventBreakGlass, By: e.By, Code: reason.BreakGlass,
 		Text: fmt.Sprintf("approval bypassed for at most %s: %s; approval was required because: %s", reason.Span(sg.UnapprovedLifetime()), e.Reason, need.Text),
 	})
 }
@@ -218,47 +219,47 @@ func ValidateBreakGlassReason(breakGlass bool, e policy.Entry) []reason.Violatio
 
 // WithLapsedApproval returns a copy of m without its approval request, which was not answered in
 // time.
-func WithLapsedApproval(m *policy.Mitigation, e policy.Entry) *policy.Mitigation {
+func WithLapsedApproval(m *record.Mitigation, e policy.Entry) *record.Mitigation {
 	cp := *m
 	text := fmt.Sprintf("%s: not approved by %s", m.Asked(), m.Awaits.Until.UTC().Format(time.RFC3339))
-	ClearApprovalRequest(&cp, policy.Event{At: e.At, What: policy.EventLapsed, By: e.By, Code: reason.NotApproved, Text: text})
+	ClearApprovalRequest(&cp, record.Event{At: e.At, What: record.EventLapsed, By: e.By, Code: reason.NotApproved, Text: text})
 	return &cp
 }
 
 // ClearApprovalRequest removes the approval request of m and adds ev to its history. Approval for
 // an escalation step is not requested again until the attack returns. m must be an unshared copy.
-func ClearApprovalRequest(m *policy.Mitigation, ev policy.Event) {
-	if m.Awaits.Kind == policy.AskStep {
+func ClearApprovalRequest(m *record.Mitigation, ev record.Event) {
+	if m.Awaits.Kind == record.AskStep {
 		m.Blocked = reason.Reason{Code: reason.NotApproved, Text: ev.Text}
 	}
-	m.Awaits = policy.PendingApproval{}
+	m.Awaits = record.PendingApproval{}
 	m.AddEvent(ev)
 }
 
 // MakeRequestPending returns the decision that stores an apply or bulk withdrawal as awaiting
 // approval, unless an identical request is already pending or too many are. If the request is new,
 // hint is appended to the verdict.
-func MakeRequestPending(o policy.PendingRequest, s *policy.State, need reason.Reason, hint string, e policy.Entry) decision.Decision {
+func MakeRequestPending(o record.PendingRequest, s *policy.State, need reason.Reason, hint string, e policy.Entry) decision.Decision {
 	for other := range s.OpenOrders() {
 		if sameRequest(other, &o) {
-			return decision.Decision{Verdict: policy.Verdict{Kind: policy.AwaitsApproval, Approval: other.ID, Reason: reason.AwaitsApproval.Textf(
+			return decision.Decision{Verdict: record.Verdict{Kind: record.AwaitsApproval, Approval: other.ID, Reason: reason.AwaitsApproval.Textf(
 				"A%d is an identical request and already awaits approval: %s", other.ID, other.Why.Text)}}
 		}
 	}
-	if n := s.OpenOrderCount(); n >= policy.MaxOpenOrders {
+	if n := s.OpenOrderCount(); n >= record.MaxOpenOrders {
 		return decision.Refusef(reason.PendingLimit,
 			"%s await approval, and the maximum is %d: approve or reject some (tidegate approval list), or let them lapse",
-			format.Plural(n, "request"), policy.MaxOpenOrders)
+			format.Plural(n, "request"), record.MaxOpenOrders)
 	}
 	o.ID = s.NextApprovalID()
 	o.Why = need
-	o.Status = policy.OrderPending
+	o.Status = record.OrderPending
 	o.By = e.By
 	o.Reason = e.Reason
 	o.At = e.At
 	o.Until = e.At.Add(s.Safeguards().ApproveTimeout())
 	return decision.Decision{
-		Verdict: policy.Verdict{Kind: policy.AwaitsApproval, Approval: o.ID, Reason: reason.AwaitsApproval.Textf(
+		Verdict: record.Verdict{Kind: record.AwaitsApproval, Approval: o.ID, Reason: reason.AwaitsApproval.Textf(
 			"A%d (%s) awaits approval by a person other than %s until %s, and nothing was changed: %s; "+
 				"approve it with tidegate approval approve A%d%s",
 			o.ID, o.What(), e.By, o.Until.UTC().Format(time.RFC3339), need.Text, o.ID, hint)},
@@ -268,8 +269,8 @@ func MakeRequestPending(o policy.PendingRequest, s *policy.State, need reason.Re
 
 // BreakGlassHint returns a verdict suffix that describes how to proceed without waiting for
 // approval.
-func BreakGlassHint(o *policy.PendingRequest) string {
-	if o.Kind != policy.OrderWithdrawAll {
+func BreakGlassHint(o *record.PendingRequest) string {
+	if o.Kind != record.OrderWithdrawAll {
 		return ", or retry with --break-glass"
 	}
 	return ", or retry with --break-glass; tidegate speaker withdraw-all on each node withdraws all routes and needs no approval"
@@ -277,7 +278,7 @@ func BreakGlassHint(o *policy.PendingRequest) string {
 
 // sameRequest reports whether both pending requests are for the same operation, regardless of who
 // made them.
-func sameRequest(o *policy.PendingRequest, other *policy.PendingRequest) bool {
+func sameRequest(o *record.PendingRequest, other *record.PendingRequest) bool {
 	sameOperation := o.Kind == other.Kind && o.Effect == other.Effect
 	sameWithdrawal := o.Customer == other.Customer && o.UpTo == other.UpTo
 	sameRemovals := o.Prune == other.Prune && slices.Equal(o.Deletes, other.Deletes)
@@ -292,7 +293,7 @@ func sameRefAndContent(a, b inventory.Document) bool {
 }
 
 // CloseRequest returns the change that closes o with the given status and drops its documents.
-func CloseRequest(o policy.PendingRequest, st policy.OrderStatus, note string, e policy.Entry) *policy.PutOrder {
+func CloseRequest(o record.PendingRequest, st record.OrderStatus, note string, e policy.Entry) *policy.PutOrder {
 	o.Documents = nil
 	o.Deletes = nil
 	o.Status = st
@@ -304,12 +305,12 @@ func CloseRequest(o policy.PendingRequest, st policy.OrderStatus, note string, e
 
 // RecordBreakGlass returns the change that records that the request o was executed without its
 // required approval.
-func RecordBreakGlass(o policy.PendingRequest, s *policy.State, need reason.Reason, e policy.Entry) *policy.PutOrder {
+func RecordBreakGlass(o record.PendingRequest, s *policy.State, need reason.Reason, e policy.Entry) *policy.PutOrder {
 	o.ID = s.NextApprovalID()
 	o.Why = need
 	o.By = e.By
 	o.Reason = e.Reason
 	o.At = e.At
 	o.Until = e.At
-	return CloseRequest(o, policy.OrderBreakGlass, e.Reason, e)
+	return CloseRequest(o, record.OrderBreakGlass, e.Reason, e)
 }

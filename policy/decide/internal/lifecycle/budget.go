@@ -8,6 +8,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide/internal/draft"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // RouterBudget tracks the routes and table entries that each router holds while a decision changes
@@ -35,7 +36,7 @@ func NewRouterBudget(s *policy.State, depth int) *RouterBudget {
 // destinationCountToKeep returns how many of the destination prefixes in the argument pieces the
 // mitigation m may keep with the given matches. The result respects both b.maxDepth and the
 // routers' capacity. It sets b.overflowed if capacity is the tighter limit.
-func (b *RouterBudget) destinationCountToKeep(m *policy.Mitigation, variants []flowspec.Match, pieces []netip.Prefix) int {
+func (b *RouterBudget) destinationCountToKeep(m *record.Mitigation, variants []flowspec.Match, pieces []netip.Prefix) int {
 	n, most := b.destinationCountWithinDepth(m, pieces), b.maxDestinations(m, variants)
 	if most < n {
 		b.Overflowed = true
@@ -46,7 +47,7 @@ func (b *RouterBudget) destinationCountToKeep(m *policy.Mitigation, variants []f
 // destinationCountWithinDepth returns how many of the given destinations have a prefix at most
 // b.maxDepth bits longer than that of the largest one. This limit never reduces the result below
 // the number of destinations that m has now.
-func (b *RouterBudget) destinationCountWithinDepth(m *policy.Mitigation, pieces []netip.Prefix) int {
+func (b *RouterBudget) destinationCountWithinDepth(m *record.Mitigation, pieces []netip.Prefix) int {
 	if b == nil || len(pieces) <= len(m.Cut.Pieces) {
 		return len(pieces)
 	}
@@ -63,7 +64,7 @@ func (b *RouterBudget) destinationCountWithinDepth(m *policy.Mitigation, pieces 
 // maxDestinations returns how many destinations m may have with the given matches, counting the
 // capacity that m already uses plus the free capacity of the fullest router. A nil budget imposes
 // no limit.
-func (b *RouterBudget) maxDestinations(m *policy.Mitigation, variants []flowspec.Match) int {
+func (b *RouterBudget) maxDestinations(m *record.Mitigation, variants []flowspec.Match) int {
 	most := int(^uint(0) >> 1)
 	if b == nil {
 		return most
@@ -85,7 +86,7 @@ func (b *RouterBudget) maxDestinations(m *policy.Mitigation, variants []flowspec
 
 // ReplaceUsage replaces the router capacity that m uses with the capacity that its updated version,
 // the argument now, uses. To release the capacity of m, pass an updated version without rules.
-func (b *RouterBudget) ReplaceUsage(m *policy.Mitigation, now *policy.Mitigation) {
+func (b *RouterBudget) ReplaceUsage(m *record.Mitigation, now *record.Mitigation) {
 	if b == nil { // m is pending, so no router holds its rules.
 		return
 	}
@@ -97,7 +98,7 @@ func (b *RouterBudget) ReplaceUsage(m *policy.Mitigation, now *policy.Mitigation
 
 // addUsage adds the routes and table entries of m to the usage of router r, which is b.routers[i].
 // If sign is -1 instead of 1, it subtracts them.
-func (b *RouterBudget) addUsage(i int, r *inventory.Router, m *policy.Mitigation, sign int) {
+func (b *RouterBudget) addUsage(i int, r *inventory.Router, m *record.Mitigation, sign int) {
 	if len(m.Rules) == 0 || !m.Reaches(r) {
 		return
 	}

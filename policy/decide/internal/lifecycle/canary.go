@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/draft"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // canarySlack is added to the trial duration to form the deadline for a canary's result, because
@@ -53,7 +54,7 @@ func Unusual(match *flowspec.Match, a attack.Action) bool {
 // match has unusual components. It skips the trial if at most one router would receive m. If the
 // argument AtOnce gives a reason to skip the trial, or only route reflectors receive m, it adds a
 // note to m instead.
-func StartCanary(m *policy.Mitigation, s *policy.State, match *flowspec.Match, atOnce string, e policy.Entry) {
+func StartCanary(m *record.Mitigation, s *policy.State, match *flowspec.Match, atOnce string, e policy.Entry) {
 	components := UnusualComponents(match)
 	if components == "" || m.Action.RouteKind() != wanted.FlowSpec {
 		return
@@ -83,7 +84,7 @@ func StartCanary(m *policy.Mitigation, s *policy.State, match *flowspec.Match, a
 // matches from a mitigation that is not on canary trial. Actions are not compared: when two
 // mitigations share a match, all routers receive the stronger action, so it cannot be tried at one
 // router.
-func RoutersHaveMatches(s *policy.State, m *policy.Mitigation) bool {
+func RoutersHaveMatches(s *policy.State, m *record.Mitigation) bool {
 	routers := RecipientRouters(s, m)
 	for i := range m.Rules {
 		claims := s.Claims(m.Action.Key(&m.Rules[i]))
@@ -92,7 +93,7 @@ func RoutersHaveMatches(s *policy.State, m *policy.Mitigation) bool {
 		}
 		for _, name := range routers {
 			to, known := s.Router(name)
-			if !known || !slices.ContainsFunc(claims, func(o policy.Claim) bool { return !o.OnTrial() && o.AtRouter(to) }) {
+			if !known || !slices.ContainsFunc(claims, func(o record.Claim) bool { return !o.OnTrial() && o.AtRouter(to) }) {
 				return false
 			}
 		}
@@ -111,8 +112,8 @@ func possibleCanaries(s *policy.State, routers []string) []string {
 
 // startCanaryTrialAt makes router the canary of m, and adds a note about the trial. It modifies m,
 // which must be an unshared copy.
-func startCanaryTrialAt(m *policy.Mitigation, s *policy.State, router string, otherRouters int, e policy.Entry) {
-	c := policy.Canary{Router: router, For: s.Safeguards().CanaryFor()}
+func startCanaryTrialAt(m *record.Mitigation, s *policy.State, router string, otherRouters int, e policy.Entry) {
+	c := record.Canary{Router: router, For: s.Safeguards().CanaryFor()}
 	c.Until = e.At.Add(c.Trial() + canarySlack)
 	m.Canary = c
 	note := fmt.Sprintf("%s%s alone, the canary: it matches on %s, as no known vector does; %s when the canary has accepted it for %s, or at once with --at-once",
@@ -124,13 +125,13 @@ func startCanaryTrialAt(m *policy.Mitigation, s *policy.State, router string, ot
 }
 
 // NotesWithoutCanary returns a copy of the notes of m without the note about the canary trial.
-func NotesWithoutCanary(m *policy.Mitigation) []string {
+func NotesWithoutCanary(m *record.Mitigation) []string {
 	return slices.DeleteFunc(slices.Clone(m.Notes), decision.IsCanaryNote)
 }
 
 // RecipientRouters returns the names of the routers that m is meant for, except those at which one
 // of its rules is quarantined.
-func RecipientRouters(s *policy.State, m *policy.Mitigation) []string {
+func RecipientRouters(s *policy.State, m *record.Mitigation) []string {
 	var out []string
 	for r := range s.Routers() {
 		if m.Reaches(r) &&
@@ -153,7 +154,7 @@ func otherRoutersText(n int) string {
 
 // CanaryRequest reports the result of a mitigation's canary trial. Only cluster nodes submit it.
 type CanaryRequest struct {
-	ID policy.MitigationID
+	ID record.MitigationID
 	// Router is the router that tried the rules. The trial may have moved to another router since.
 	Router   string
 	Accepted bool
@@ -191,10 +192,10 @@ func DecideCanary(s *policy.State, r *CanaryRequest, e policy.Entry) decision.De
 	}
 	cp := *m
 	text := fmt.Sprintf("the canary %s has accepted it for %s: all routers receive it", r.Router, reason.Span(m.Canary.Trial()))
-	cp.Canary = policy.Canary{}
+	cp.Canary = record.Canary{}
 	cp.Notes = NotesWithoutCanary(m)
 	AddNotes(&cp, related.Notes...)
-	cp.AddEvent(policy.Event{At: e.At, What: policy.EventAccepted, By: e.By, Code: reason.CanaryAccepted, Text: text})
+	cp.AddEvent(record.Event{At: e.At, What: record.EventAccepted, By: e.By, Code: reason.CanaryAccepted, Text: text})
 	d := decision.MitigationUpdateDecision(reason.CanaryAccepted, &cp, fmt.Sprintf("M%d: %s", m.ID, text))
 	EndReplacedMitigation(&d, s, &cp, e)
 	return d
@@ -202,14 +203,14 @@ func DecideCanary(s *policy.State, r *CanaryRequest, e policy.Entry) decision.De
 
 // PromoteToAllRouters ends the canary trial of m and sends its rules to all routers, because the
 // request was repeated with AtOnce. AtOnce is the reason given.
-func PromoteToAllRouters(m *policy.Mitigation, s *policy.State, atOnce string, e policy.Entry) decision.Decision {
+func PromoteToAllRouters(m *record.Mitigation, s *policy.State, atOnce string, e policy.Entry) decision.Decision {
 	if _, _, r := ReevaluateMitigation(m, s, m, true, m.Action); r.Code != "" {
 		// Check m again, because mitigations that started during its canary trial did not take it
 		// into account.
 		return decision.Refuse(r)
 	}
 	cp := *m
-	cp.Canary = policy.Canary{}
+	cp.Canary = record.Canary{}
 	cp.Notes = NotesWithoutCanary(m)
 	StartCanary(&cp, s, CanaryMatch(cp.Variants), atOnce, e)
 	d := decision.MitigationUpdateDecision(reason.Started, &cp,
@@ -221,7 +222,7 @@ func PromoteToAllRouters(m *policy.Mitigation, s *policy.State, atOnce string, e
 // KeepReplacedDuringTrial lets the mitigations that m replaces stay active while m is on canary
 // trial, because the other routers have no other defence against the attack. It returns a refusal
 // if the budgets or the routers lack capacity for both.
-func KeepReplacedDuringTrial(f *draft.RelatedMitigations, s *policy.State, p *draft.Draft, m *policy.Mitigation) reason.Reason {
+func KeepReplacedDuringTrial(f *draft.RelatedMitigations, s *policy.State, p *draft.Draft, m *record.Mitigation) reason.Reason {
 	weaker := slices.Concat(p.Replaced, f.Weaker)
 	if m.Canary.Router == "" || len(weaker) == 0 {
 		return reason.Reason{}
@@ -238,35 +239,35 @@ func KeepReplacedDuringTrial(f *draft.RelatedMitigations, s *policy.State, p *dr
 	}
 	if reason.Code != "" {
 		reason.Text += fmt.Sprintf("; it replaces %s only when the canary %s has accepted it, or at once with --at-once",
-			policy.MitigationList(IdsOf(weaker)), m.Canary.Router)
+			record.MitigationList(IdsOf(weaker)), m.Canary.Router)
 	}
 	return reason
 }
 
 // EndFailedCanary ends m because the BGP session with its canary router ended during the trial.
-func EndFailedCanary(d *decision.Decision, m *policy.Mitigation, sessionError string, e policy.Entry) {
+func EndFailedCanary(d *decision.Decision, m *record.Mitigation, sessionError string, e policy.Entry) {
 	withdrawDuringCanaryTrial(d, m, reason.CanaryFailed, fmt.Sprintf("withdrawn: the session with the canary %s ended during the trial (%s)", m.Canary.Router, inventory.Clip(sessionError)), e)
 }
 
-func withdrawDuringCanaryTrial(d *decision.Decision, m *policy.Mitigation, code reason.Code, note string, e policy.Entry) {
-	d.Verdict = policy.Verdict{Kind: policy.Ended, Mitigation: m.ID, Reason: code.Textf("M%d is %s", m.ID, note)}
-	d.EndMitigation(m, policy.EndWithdrawn, note, e)
+func withdrawDuringCanaryTrial(d *decision.Decision, m *record.Mitigation, code reason.Code, note string, e policy.Entry) {
+	d.Verdict = record.Verdict{Kind: record.Ended, Mitigation: m.ID, Reason: code.Textf("M%d is %s", m.ID, note)}
+	d.EndMitigation(m, record.EndWithdrawn, note, e)
 }
 
 // MoveToNextCanary moves the canary trial of m to the next router, or ends m if every router has
 // had its turn. A canary router that was down or full proves nothing about the rules, so they are
 // not sent untested to the other routers.
-func MoveToNextCanary(d *decision.Decision, s *policy.State, m *policy.Mitigation, e policy.Entry) {
+func MoveToNextCanary(d *decision.Decision, s *policy.State, m *record.Mitigation, e policy.Entry) {
 	was := m.Canary.Router
 	next, rest := nextCanary(m, s)
 	if next == "" {
-		d.EndMitigation(m, policy.EndWithdrawn, fmt.Sprintf("withdrawn: no canary gave a result, the last one was %s; see tidegate peers, "+
+		d.EndMitigation(m, record.EndWithdrawn, fmt.Sprintf("withdrawn: no canary gave a result, the last one was %s; see tidegate peers, "+
 			"and start it again when the sessions are up, or with --at-once", was), e)
 		return
 	}
 	cp := *m
 	startCanaryTrialAt(&cp, s, next, rest, e)
-	cp.AddEvent(policy.Event{At: e.At, What: policy.EventNextTries, By: e.By, Code: reason.CanaryMoved, Text: fmt.Sprintf("no result after %s from the canary %s: "+
+	cp.AddEvent(record.Event{At: e.At, What: record.EventNextTries, By: e.By, Code: reason.CanaryMoved, Text: fmt.Sprintf("no result after %s from the canary %s: "+
 		"it was down, had no capacity for the rule, or was removed; the next canary is %s", reason.Span(m.Canary.Trial()+canarySlack), was, next)})
 	d.Mitigations, d.Changes = append(d.Mitigations, &cp), append(d.Changes, &policy.PutMitigation{Mitigation: &cp})
 }
@@ -274,7 +275,7 @@ func MoveToNextCanary(d *decision.Decision, s *policy.State, m *policy.Mitigatio
 // nextCanary returns the next canary router for m, and the number of other routers that m is meant
 // for. The configured canary_router goes first and the rest follow in name order, so that each has
 // one turn. It returns "" if all have had their turn.
-func nextCanary(m *policy.Mitigation, s *policy.State) (next string, otherRouters int) {
+func nextCanary(m *record.Mitigation, s *policy.State) (next string, otherRouters int) {
 	was, named := m.Canary.Router, s.Safeguards().CanaryRouter
 	recipients := RecipientRouters(s, m)
 	for _, name := range possibleCanaries(s, recipients) {
@@ -288,7 +289,7 @@ func nextCanary(m *policy.Mitigation, s *policy.State) (next string, otherRouter
 
 // EndReplacedMitigation ends the mitigation that m replaces, unless m is still on canary trial. It
 // modifies m, which must be an unshared copy.
-func EndReplacedMitigation(d *decision.Decision, s *policy.State, m *policy.Mitigation, e policy.Entry) {
+func EndReplacedMitigation(d *decision.Decision, s *policy.State, m *record.Mitigation, e policy.Entry) {
 	old := MitigationReplacedBy(m, s)
 	if m.Canary.Router != "" {
 		return
@@ -297,28 +298,28 @@ func EndReplacedMitigation(d *decision.Decision, s *policy.State, m *policy.Miti
 	if old == nil {
 		return
 	}
-	cause := policy.EndSuperseded
-	if old.Origin == policy.FromPolicy {
+	cause := record.EndSuperseded
+	if old.Origin == record.FromPolicy {
 		// Ending it as withdrawn keeps the next report of its attacks from starting it again.
-		cause = policy.EndWithdrawn
+		cause = record.EndWithdrawn
 	}
 	d.EndMitigation(old, cause, fmt.Sprintf("%sM%d takes its place", decision.ChangedNotePrefix, m.ID), e)
-	draft.RecordReplacement(m, []*policy.Mitigation{old}, "", e)
+	draft.RecordReplacement(m, []*record.Mitigation{old}, "", e)
 	d.Verdict.Reason.Text += fmt.Sprintf("; it replaces M%d, whose rules are withdrawn once the routers have the new ones", old.ID)
-	if old.Origin == policy.FromPolicy {
+	if old.Origin == record.FromPolicy {
 		d.Verdict.Reason.Text += fmt.Sprintf("; reports of the attack do not renew it: it ends at %s unless it is extended", m.Expires.UTC().Format(time.RFC3339))
 	}
 }
 
 // ReplacedHasEnded reports whether m was meant to replace a mitigation that has ended since. m must
 // then not start, because it was requested only as a replacement.
-func ReplacedHasEnded(m *policy.Mitigation, s *policy.State) bool {
+func ReplacedHasEnded(m *record.Mitigation, s *policy.State) bool {
 	return m.Replaces != 0 && MitigationReplacedBy(m, s) == nil
 }
 
 // MitigationReplacedBy returns the announced mitigation that m is to replace, or nil if there is
 // none or it has ended.
-func MitigationReplacedBy(m *policy.Mitigation, s *policy.State) *policy.Mitigation {
+func MitigationReplacedBy(m *record.Mitigation, s *policy.State) *record.Mitigation {
 	if old, ok := s.Mitigation(m.Replaces); ok && old.Announced() {
 		return old
 	}

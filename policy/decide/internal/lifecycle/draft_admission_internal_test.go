@@ -11,12 +11,13 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide/internal/draft"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
 // findRelatedByScan is the reference implementation of FindRelatedMitigations. It scans every
 // active mitigation of the customer instead of using the index.
-func findRelatedByScan(s *policy.State, p *draft.Draft, current *policy.Mitigation, leaving bool) draft.RelatedMitigations {
+func findRelatedByScan(s *policy.State, p *draft.Draft, current *record.Mitigation, leaving bool) draft.RelatedMitigations {
 	var f draft.RelatedMitigations
 	for m := range s.ActiveOf(p.Customer.ID) {
 		if leaving && m.ID == current.ID {
@@ -24,7 +25,7 @@ func findRelatedByScan(s *policy.State, p *draft.Draft, current *policy.Mitigati
 			continue
 		}
 		f.RemainingActive++
-		if p.Origin == policy.FromPolicy && f.Covering == nil && p.IsSatisfiedBy(m) {
+		if p.Origin == record.FromPolicy && f.Covering == nil && p.IsSatisfiedBy(m) {
 			f.Covering = m
 		}
 		f.RecordComposedOverlap(p, m)
@@ -43,17 +44,17 @@ func TestPropertyFindRelatedMatchesFullScan(t *testing.T) {
 		variants := sampleVariants(t)
 		s := policy.NewState()
 		for i := range 40 {
-			s = applyAt(t, s, policy.Index(i+1), &policy.PutMitigation{Mitigation: randomMitigation(r, policy.MitigationID(1+r.IntN(25)), variants)})
+			s = applyAt(t, s, record.Index(i+1), &policy.PutMitigation{Mitigation: randomMitigation(r, record.MitigationID(1+r.IntN(25)), variants)})
 		}
 		for range 60 {
 			m := randomMitigation(r, 99, variants)
-			m.Phase = policy.Active
+			m.Phase = record.Active
 			p := &draft.Draft{
 				Origin: m.Origin, PolicyName: m.Policy, Customer: &inventory.Customer{ID: m.Customer}, Targets: m.Targets, Variants: m.Variants,
 				Action: m.Action, Groups: m.Groups, Cut: m.Cut,
 			}
-			current, ok := s.Mitigation(policy.MitigationID(1 + r.IntN(25)))
-			if !ok || current.Phase != policy.Active {
+			current, ok := s.Mitigation(record.MitigationID(1 + r.IntN(25)))
+			if !ok || current.Phase != record.Active {
 				current = nil
 			}
 			leaving := current != nil && r.IntN(2) == 0
@@ -62,7 +63,7 @@ func TestPropertyFindRelatedMatchesFullScan(t *testing.T) {
 				fmt.Sprint(want.RemainingActive, want.Leaving, want.Notes))
 			expectEqual(t, "covering mitigation", got.Covering, want.Covering)
 			// The search for an identical mitigation must also agree with a full scan.
-			var order, twinOrder *policy.Mitigation
+			var order, twinOrder *record.Mitigation
 			for m := range s.ActiveNear(p.Customer.ID, p.Cut.Pieces[:1], true) {
 				if order == nil && IdenticalTo(p, m) {
 					order = m
@@ -106,21 +107,21 @@ func sampleVariants(t *testing.T) [][]flowspec.Match {
 
 // randomMitigation returns a mitigation for one or two prefixes in 203.0.113.0/29. The range is
 // small so that mitigations often overlap.
-func randomMitigation(r *rand.Rand, id policy.MitigationID, variants [][]flowspec.Match) *policy.Mitigation {
+func randomMitigation(r *rand.Rand, id record.MitigationID, variants [][]flowspec.Match) *record.Mitigation {
 	var ps []netip.Prefix
 	for range 1 + r.IntN(2) {
 		ps = append(ps, netip.PrefixFrom(netip.AddrFrom4([4]byte{203, 0, 113, byte(r.IntN(8))}), 29+r.IntN(4)).Masked())
 	}
-	m := &policy.Mitigation{
-		ID: id, Customer: customerID(r.IntN(2)), Origin: policy.Origin(1 + r.IntN(2)), Phase: policy.Active, Expires: start(),
-		Targets: space.Outermost(ps), Cut: policy.Cut{Pieces: space.Outermost(ps)}, Variants: variants[r.IntN(len(variants))],
+	m := &record.Mitigation{
+		ID: id, Customer: customerID(r.IntN(2)), Origin: record.Origin(1 + r.IntN(2)), Phase: record.Active, Expires: start(),
+		Targets: space.Outermost(ps), Cut: record.Cut{Pieces: space.Outermost(ps)}, Variants: variants[r.IntN(len(variants))],
 		Action: attack.Action{Kind: attack.ActionKind(1 + r.IntN(2))}, Groups: [][]string{nil, {"edge"}, {"transit"}}[r.IntN(3)],
 	}
-	if m.Origin == policy.FromPolicy {
+	if m.Origin == record.FromPolicy {
 		m.Policy = "all"
 	}
 	if r.IntN(5) == 0 {
-		m.Phase, m.End = policy.Over, policy.EndExpired
+		m.Phase, m.End = record.Over, record.EndExpired
 	}
 	return m
 }

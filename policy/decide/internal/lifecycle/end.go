@@ -12,15 +12,16 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/decision"
 	"github.com/tidegate/tidegate/policy/decide/internal/draft"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // IgnoredEndText returns a verdict suffix that explains why a stale or conflicting end signal ends
 // nothing.
-func IgnoredEndText(s *policy.State, att policy.Attack) string {
+func IgnoredEndText(s *policy.State, att record.Attack) string {
 	switch m, ok := s.Mitigation(att.Mitigation); {
 	case att.Ended:
 		return "; nothing ended now: the end of the attack was recorded before"
-	case ok && m.Phase == policy.Active:
+	case ok && m.Phase == record.Active:
 		return fmt.Sprintf("; nothing ended: M%d stays active until an end with a number above %d comes or its lifetime is over", m.ID, att.Seq)
 	}
 	return fmt.Sprintf("; nothing ended: send the end with a number above %d", att.Seq)
@@ -29,21 +30,21 @@ func IgnoredEndText(s *policy.State, att policy.Attack) string {
 // RemoveCause removes an attack from the causes of m, which may be nil. When the last cause is
 // removed, m ends, unless it enters its hold-down time.
 //
-// Causes beyond policy.MaxCauses are counted in MoreCauses and not listed. An attack that belongs
+// Causes beyond record.MaxCauses are counted in MoreCauses and not listed. An attack that belongs
 // to m but is not listed is one of those, so m does not end before the last of them.
-func RemoveCause(d *decision.Decision, m *policy.Mitigation, attack *policy.PutAttack, end policy.EndCause, note string, e policy.Entry) {
-	if m == nil || m.Phase != policy.Active && m.Phase != policy.Pending {
+func RemoveCause(d *decision.Decision, m *record.Mitigation, attack *policy.PutAttack, end record.EndCause, note string, e policy.Entry) {
+	if m == nil || m.Phase != record.Active && m.Phase != record.Pending {
 		return
 	}
 	cp := *m
-	cp.Causes = slices.DeleteFunc(slices.Clone(m.Causes), func(c policy.Cause) bool {
+	cp.Causes = slices.DeleteFunc(slices.Clone(m.Causes), func(c record.Cause) bool {
 		return c.Source == attack.Attack.Source && c.AttackID == attack.Attack.AttackID
 	})
 	if len(cp.Causes) == len(m.Causes) && cp.MoreCauses > 0 {
 		cp.MoreCauses--
 	}
 	if len(cp.Causes) == 0 && cp.MoreCauses == 0 {
-		mayHoldDown := m.Phase == policy.Active && (end == policy.EndAttackOver || m.Hold.Until.After(e.At))
+		mayHoldDown := m.Phase == record.Active && (end == record.EndAttackOver || m.Hold.Until.After(e.At))
 		if mayHoldDown && tryHoldDown(d, m, end, note, e) {
 			return
 		}
@@ -51,8 +52,8 @@ func RemoveCause(d *decision.Decision, m *policy.Mitigation, attack *policy.PutA
 		d.EndMitigation(m, end, note, e)
 		return
 	}
-	cp.AddEvent(policy.Event{
-		At: e.At, What: policy.EventCauseOver, By: e.By, Code: reason.AttackOver,
+	cp.AddEvent(record.Event{
+		At: e.At, What: record.EventCauseOver, By: e.By, Code: reason.AttackOver,
 		Text: fmt.Sprintf("%s, %s: %s", note, reason.Choose(len(cp.Causes)+cp.MoreCauses, "one cause stays", "other causes stay"), draft.CauseList(&cp)),
 	})
 	d.Mitigations = append(d.Mitigations, &cp)
@@ -61,16 +62,16 @@ func RemoveCause(d *decision.Decision, m *policy.Mitigation, attack *policy.PutA
 
 // DecideAttackEnd evaluates a signal that reports the end of an attack. It records the end, and
 // removes the attack from the causes of its active and pending mitigations.
-func DecideAttackEnd(s *policy.State, sig *attack.Signal, att policy.Attack, known bool, digest [32]byte, e policy.Entry) decision.Decision {
+func DecideAttackEnd(s *policy.State, sig *attack.Signal, att record.Attack, known bool, digest [32]byte, e policy.Entry) decision.Decision {
 	if !known {
 		return decision.Observef(reason.UnknownAttack, 0, "attack %q of %s is not known: nothing was done for it", sig.AttackID, sig.Source)
 	}
 	if att.Ended {
-		return decision.Decision{Verdict: policy.Verdict{Kind: policy.Ended, Reason: reason.Repetition.Textf("the end of attack %q of %s was recorded before",
+		return decision.Decision{Verdict: record.Verdict{Kind: record.Ended, Reason: reason.Repetition.Textf("the end of attack %q of %s was recorded before",
 			sig.AttackID, sig.Source)}}
 	}
-	attack := &policy.PutAttack{Attack: policy.Attack{Source: sig.Source, AttackID: sig.AttackID, Seq: sig.Seq, Digest: digest, Ended: true, At: e.At}}
-	d := decision.Decision{Verdict: policy.Verdict{Kind: policy.Ended, Mitigation: att.Mitigation}}
+	attack := &policy.PutAttack{Attack: record.Attack{Source: sig.Source, AttackID: sig.AttackID, Seq: sig.Seq, Digest: digest, Ended: true, At: e.At}}
+	d := decision.Decision{Verdict: record.Verdict{Kind: record.Ended, Mitigation: att.Mitigation}}
 	m, ok := s.Mitigation(att.Mitigation)
 	if att.Unanswered {
 		attack.Attack.Unanswered = true
@@ -79,35 +80,35 @@ func DecideAttackEnd(s *policy.State, sig *attack.Signal, att policy.Attack, kno
 		return d
 	}
 	note := fmt.Sprintf("%s reports the end of attack %q", sig.Source, sig.AttackID)
-	if !ok || m.Phase != policy.Active {
+	if !ok || m.Phase != record.Active {
 		d.Verdict.Reason = reason.AttackOver.Textf("the end of attack %q of %s is recorded; its mitigation is already over", sig.AttackID, sig.Source)
-		if ended := DetachFromPending(&d, s, attack, 0, policy.EndAttackOver, note, e); len(ended) > 0 {
-			d.Verdict.Reason.Text = fmt.Sprintf("attack %q of %s is over: %s, which nobody had approved yet, ends", sig.AttackID, sig.Source, policy.MitigationList(ended))
-		} else if ok && m.Phase == policy.Pending {
+		if ended := DetachFromPending(&d, s, attack, 0, record.EndAttackOver, note, e); len(ended) > 0 {
+			d.Verdict.Reason.Text = fmt.Sprintf("attack %q of %s is over: %s, which nobody had approved yet, ends", sig.AttackID, sig.Source, record.MitigationList(ended))
+		} else if ok && m.Phase == record.Pending {
 			d.Verdict.Reason.Text = fmt.Sprintf("the end of attack %q of %s is recorded; M%d still awaits approval for other causes", sig.AttackID, sig.Source, m.ID)
 		}
 		d.Changes = append(d.Changes, attack)
 		return d
 	}
-	end := policy.EndAttackOver
+	end := record.EndAttackOver
 	if sig.Revision != "" { // A hold-down time would keep a harmful rule in force.
-		end = policy.EndSuperseded
+		end = record.EndSuperseded
 		note = fmt.Sprintf("%s revised its rules: %s", sig.Source, sig.Revision)
 	}
 	RemoveCause(&d, m, attack, end, note, e)
 	now := d.Mitigations[0]
 	text := fmt.Sprintf("attack %q of %s is over: M%d ends", sig.AttackID, sig.Source, m.ID)
-	if now.Phase == policy.Active {
+	if now.Phase == record.Active {
 		text = fmt.Sprintf("attack %q of %s is over: M%d stays for %s", sig.AttackID, sig.Source, m.ID,
 			format.Plural(len(now.Causes)+now.MoreCauses, "other cause"))
 	}
-	if now.Phase == policy.Ending && now.Held() {
+	if now.Phase == record.Ending && now.Held() {
 		text = fmt.Sprintf("the end of attack %q of %s is recorded, and proves nothing while the provider discards it: M%d stays; %s", sig.AttackID, sig.Source, m.ID, UpstreamHoldText(now))
-	} else if now.Phase == policy.Ending {
+	} else if now.Phase == record.Ending {
 		text = fmt.Sprintf("attack %q of %s is over: M%d stays announced for a hold-down time of %s%s", sig.AttackID, sig.Source, m.ID, reason.Span(now.EndsAt.Sub(e.At)), pulseDampingText(now.Pulses))
 	}
 	d.Verdict.Reason = reason.Reason{Code: reason.AttackOver, Text: text}
-	DetachFromPending(&d, s, attack, 0, policy.EndAttackOver, note, e)
+	DetachFromPending(&d, s, attack, 0, record.EndAttackOver, note, e)
 	d.Changes = append(d.Changes, attack)
 	return d
 }
@@ -135,20 +136,20 @@ const (
 // reported.
 func IsCollectorAttack(id string) bool { return strings.HasPrefix(id, collectorIDPrefix) }
 
-func hasCollectorCause(m *policy.Mitigation) bool {
-	return slices.ContainsFunc(m.Causes, func(c policy.Cause) bool { return IsCollectorAttack(c.AttackID) })
+func hasCollectorCause(m *record.Mitigation) bool {
+	return slices.ContainsFunc(m.Causes, func(c record.Cause) bool { return IsCollectorAttack(c.AttackID) })
 }
 
 // OtherMitigationsOfAttack returns the active and pending mitigations that collectors have started
 // against the same traffic as m. It leaves out those that also protect other targets, and those
 // against another vector unless their rules are the same.
-func OtherMitigationsOfAttack(s *policy.State, m *policy.Mitigation) []*policy.Mitigation {
+func OtherMitigationsOfAttack(s *policy.State, m *record.Mitigation) []*record.Mitigation {
 	if !hasCollectorCause(m) {
 		return nil
 	}
 	all := slices.AppendSeq(slices.Collect(s.ActiveNear(m.Customer, m.Cut.Pieces, true)), s.PendingOf(m.Customer))
 	matches := m.AttackMatches()
-	return slices.DeleteFunc(all, func(other *policy.Mitigation) bool {
+	return slices.DeleteFunc(all, func(other *record.Mitigation) bool {
 		sameMatches := attack.NearlyCovers(matches, other.AttackMatches()) && attack.NearlyCovers(other.AttackMatches(), matches)
 		sameRules := sameMatches && draft.FirstAction(other).Kind == draft.FirstAction(m).Kind
 		sameTraffic := (other.Vector == m.Vector || sameRules) && draft.TargetsWithin(other.Targets, m.Targets)
@@ -166,15 +167,15 @@ func (*ReviewUnassignedRequest) IsRequest() {}
 // DecideReviewUnassigned ends the mitigations of unassigned addresses that may be in use.
 func DecideReviewUnassigned(s *policy.State, e policy.Entry) decision.Decision {
 	var d decision.Decision
-	for m := range s.ActiveOf(policy.UnassignedID) {
+	for m := range s.ActiveOf(record.UnassignedID) {
 		if problem := draft.OutboundCheckProblem(m.Cut.Pieces, e, draft.OutboundGrace); problem != "" {
-			d.EndMitigation(m, policy.EndNothingLeft, "the unassigned addresses may be in use: "+problem, e)
+			d.EndMitigation(m, record.EndNothingLeft, "the unassigned addresses may be in use: "+problem, e)
 		}
 	}
 	if len(d.Changes) == 0 {
 		return decision.Observef(reason.NothingToDo, 0, "no mitigation on unassigned space needs to end")
 	}
-	d.Verdict = policy.Verdict{Kind: policy.Ended, Reason: reason.NothingLeft.Textf("%s ended on unassigned addresses that may be in use",
-		policy.MitigationList(IdsOf(d.Mitigations)))}
+	d.Verdict = record.Verdict{Kind: record.Ended, Reason: reason.NothingLeft.Textf("%s ended on unassigned addresses that may be in use",
+		record.MitigationList(IdsOf(d.Mitigations)))}
 	return d
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide/internal/decision"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -26,20 +27,20 @@ const (
 // mitigation is identified by the field ID, and one from an AddExceptionRequest by the field
 // Number.
 type RemoveExceptionRequest struct {
-	ID     policy.MitigationID `level:"5"`
+	ID     record.MitigationID `level:"5"`
 	Number uint64              `level:"6"`
 }
 
 // IsRequest marks the type as a request.
 func (*RemoveExceptionRequest) IsRequest() {}
 
-func exceptionRemoval(id policy.MitigationID, number uint64) *policy.PutException {
-	return &policy.PutException{Exception: policy.Exception{Withdrawal: policy.Withdrawal{Mitigation: id}, Number: number}}
+func exceptionRemoval(id record.MitigationID, number uint64) *policy.PutException {
+	return &policy.PutException{Exception: record.Exception{Withdrawal: record.Withdrawal{Mitigation: id}, Number: number}}
 }
 
 // WithStoredException adds to d the changes that store the exception x and delete the expired ones,
 // and returns the result. It returns a refusal if MaxExceptions is reached.
-func WithStoredException(d decision.Decision, s *policy.State, x policy.Exception, e policy.Entry) decision.Decision {
+func WithStoredException(d decision.Decision, s *policy.State, x record.Exception, e policy.Entry) decision.Decision {
 	held := 0
 	for old := range s.Exceptions(time.Time{}) {
 		// The zero time also yields the expired exceptions.
@@ -63,7 +64,7 @@ func DecideRemoveException(s *policy.State, r *RemoveExceptionRequest, e policy.
 	for x := range s.Exceptions(e.At) {
 		if x.ID() == id {
 			why := reason.Withdrawn.Textf("exception %s is removed: policies may act on its traffic in a new attack", id)
-			return decision.Decision{Verdict: policy.Verdict{Kind: policy.Ended, Reason: why}, Changes: []policy.Change{removal}}
+			return decision.Decision{Verdict: record.Verdict{Kind: record.Ended, Reason: why}, Changes: []policy.Change{removal}}
 		}
 	}
 	return decision.Refusef(reason.UnknownException, "there is no exception %s: tidegate mitigation exception list shows all exceptions", id)
@@ -72,7 +73,7 @@ func DecideRemoveException(s *policy.State, r *RemoveExceptionRequest, e policy.
 // ExceptedShare estimates the fraction of a signal's rate that belongs to the exception's traffic.
 // A flood on other ports does not count, and a flood on several addresses is assumed to be spread
 // evenly.
-func ExceptedShare(x *policy.Exception, sig *attack.Signal) float64 {
+func ExceptedShare(x *record.Exception, sig *attack.Signal) float64 {
 	targets := space.Outermost(sig.Targets)
 	ofTargets := space.SizeOf(space.Intersect(targets, x.Withdrawal.Targets)) / space.SizeOf(targets)
 	if ofTargets == 0 || (len(sig.Signatures) == 0 && sig.Proposal == nil) {
@@ -100,7 +101,7 @@ func ExceptedShare(x *policy.Exception, sig *attack.Signal) float64 {
 // ExceptedMatches returns the matches of the exception that apply to the signal. Unspecific matches
 // do not apply to the signatures of another vector: an exception for all UDP must not admit NTP
 // amplification.
-func ExceptedMatches(x *policy.Exception, sig *attack.Signal) []flowspec.Match {
+func ExceptedMatches(x *record.Exception, sig *attack.Signal) []flowspec.Match {
 	if IsPlannedException(x) {
 		return plannedExceptionMatches(x, sig.Vector)
 	}
@@ -112,14 +113,14 @@ func ExceptedMatches(x *policy.Exception, sig *attack.Signal) []flowspec.Match {
 
 // ExceptionReason returns the reason for starting no rule against traffic that x declares
 // legitimate.
-func ExceptionReason(x *policy.Exception) reason.Reason {
+func ExceptionReason(x *record.Exception) reason.Reason {
 	return reason.Excepted.Textf("no rule: %s declared this traffic legitimate until %s (tidegate mitigation exception remove %s)",
 		x.By, x.Until.UTC().Format(time.RFC3339), x.ID())
 }
 
 // IsPlannedException reports whether the exception was added for planned traffic, before any
 // detector reported it.
-func IsPlannedException(x *policy.Exception) bool {
+func IsPlannedException(x *record.Exception) bool {
 	return x.Number != 0 && x.Withdrawal.Vector == ""
 }
 
@@ -136,7 +137,7 @@ func ResemblesBulkTransfer(v attack.Vector) bool {
 // exception for a transfer must not admit amplification or a SYN flood. For such vectors, a match
 // therefore applies only if it specifies a source port, TCP flags, or a protocol other than TCP and
 // UDP.
-func plannedExceptionMatches(x *policy.Exception, v attack.Vector) []flowspec.Match {
+func plannedExceptionMatches(x *record.Exception, v attack.Vector) []flowspec.Match {
 	if ResemblesBulkTransfer(v) {
 		return x.Withdrawal.Matches
 	}
@@ -157,11 +158,11 @@ func WithoutComponent(m flowspec.Match, t flowspec.ComponentType) flowspec.Match
 
 // NewWithdrawalRecord returns the record that describes the traffic of m after a person has
 // withdrawn it.
-func NewWithdrawalRecord(m *policy.Mitigation) policy.Withdrawal {
-	return policy.Withdrawal{Mitigation: m.ID, Vector: m.Vector, Targets: space.Fewest(m.Targets), Matches: m.AttackMatches()}
+func NewWithdrawalRecord(m *record.Mitigation) record.Withdrawal {
+	return record.Withdrawal{Mitigation: m.ID, Vector: m.Vector, Targets: space.Fewest(m.Targets), Matches: m.AttackMatches()}
 }
 
 // WithdrawalOverlaps reports whether the targets of w intersect the given targets.
-func WithdrawalOverlaps(w *policy.Withdrawal, targets []netip.Prefix) bool {
+func WithdrawalOverlaps(w *record.Withdrawal, targets []netip.Prefix) bool {
 	return len(space.Intersect(space.Outermost(targets), w.Targets)) > 0
 }

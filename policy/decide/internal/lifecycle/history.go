@@ -4,11 +4,12 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // AddNotes appends each text that m does not have yet to its notes. It modifies m, which must be an
 // unshared copy.
-func AddNotes(m *policy.Mitigation, texts ...string) {
+func AddNotes(m *record.Mitigation, texts ...string) {
 	for _, text := range texts {
 		if !slices.Contains(m.Notes, text) {
 			m.Notes = append(slices.Clip(m.Notes), text)
@@ -18,8 +19,8 @@ func AddNotes(m *policy.Mitigation, texts ...string) {
 
 // LastWrittenMitigations returns the final record of each mitigation that the changes write and do
 // not end. The records are not part of a State yet, so the caller may modify them.
-func LastWrittenMitigations(changes []policy.Change) map[policy.MitigationID]*policy.Mitigation {
-	puts := map[policy.MitigationID]*policy.Mitigation{}
+func LastWrittenMitigations(changes []policy.Change) map[record.MitigationID]*record.Mitigation {
+	puts := map[record.MitigationID]*record.Mitigation{}
 	for _, change := range changes {
 		switch c := change.(type) {
 		case *policy.PutMitigation:

@@ -9,6 +9,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/decision"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // FirstHold is the length of the first hold. A hold is the period for which an upstream blackhole
@@ -19,28 +20,28 @@ const FirstHold = 30 * time.Minute
 // inUpstreamHold reports whether m is at an upstream blackhole step that is not yet due to be
 // lifted for a probe. Until then, neither reports nor the end of the attack change the mitigation's
 // routes.
-func inUpstreamHold(m *policy.Mitigation, at time.Time) bool {
+func inUpstreamHold(m *record.Mitigation, at time.Time) bool {
 	return m.Held() && at.Before(m.Hold.Until)
 }
 
 // inUpstreamProbe reports whether, at the given time, the upstream blackhole of m is lifted to test
 // whether the circuit fills again.
-func inUpstreamProbe(m *policy.Mitigation, at time.Time) bool {
+func inUpstreamProbe(m *record.Mitigation, at time.Time) bool {
 	return m.Lifted() && at.Before(m.Hold.Until)
 }
 
 // HoldOrProbeExpired reports whether an upstream timer of m has expired. Either its hold is over,
 // so that the upstream blackhole must be lifted for a probe, or a probe during which m had no rules
 // is over, so that m must end.
-func HoldOrProbeExpired(m *policy.Mitigation, at time.Time) bool {
+func HoldOrProbeExpired(m *record.Mitigation, at time.Time) bool {
 	return (m.Held() || m.Idle()) && !m.Hold.Until.After(at)
 }
 
 // StartUpstreamHold starts the period for which an upstream blackhole stays in place before a
 // probe. It does nothing unless m belongs to a policy and is at such a step. The argument was is
 // the mitigation before that step. It modifies m, which must be an unshared copy.
-func StartUpstreamHold(m *policy.Mitigation, was *policy.Mitigation, sg *inventory.Safeguards, e policy.Entry) {
-	if m.Origin != policy.FromPolicy || m.Action.Upstreams == "" {
+func StartUpstreamHold(m *record.Mitigation, was *record.Mitigation, sg *inventory.Safeguards, e policy.Entry) {
+	if m.Origin != record.FromPolicy || m.Action.Upstreams == "" {
 		return
 	}
 	var probed time.Duration
@@ -48,7 +49,7 @@ func StartUpstreamHold(m *policy.Mitigation, was *policy.Mitigation, sg *invento
 		probed = was.Hold.For
 	}
 	long := NextHoldLength(probed, sg)
-	m.Hold, m.StepSince = policy.Hold{Step: m.Step, For: long, Until: e.At.Add(long)}, e.At
+	m.Hold, m.StepSince = record.Hold{Step: m.Step, For: long, Until: e.At.Add(long)}, e.At
 	extendExpiryPastHold(m, sg)
 }
 
@@ -58,12 +59,12 @@ func StartUpstreamHold(m *policy.Mitigation, was *policy.Mitigation, sg *invento
 func NextHoldLength(probed time.Duration, sg *inventory.Safeguards) time.Duration {
 	length := cmp.Or(2*probed, FirstHold)
 	// The lifetime must also cover the probe.
-	return max(min(length, sg.MaxLifetime-policy.ProbeTime), policy.ProbeTime)
+	return max(min(length, sg.MaxLifetime-record.ProbeTime), record.ProbeTime)
 }
 
 // extendExpiryPastHold postpones the expiry of m beyond the end of its upstream hold, as far as the
 // safeguards and a break-glass limit permit. It modifies m, which must be an unshared copy.
-func extendExpiryPastHold(m *policy.Mitigation, sg *inventory.Safeguards) {
+func extendExpiryPastHold(m *record.Mitigation, sg *inventory.Safeguards) {
 	end := m.Hold.Until.Add(m.LifetimeAfterHold())
 	if most := m.StepSince.Add(sg.MaxLifetime); end.After(most) {
 		end = most
@@ -77,17 +78,17 @@ func extendExpiryPastHold(m *policy.Mitigation, sg *inventory.Safeguards) {
 // ClearUpstreamHold removes the upstream hold of m after a document change has ended its upstream
 // blackhole step. No probe follows: further escalation steps become due as usual, and m expires
 // within one lifetime unless reports renew it. It modifies m, which must be an unshared copy.
-func ClearUpstreamHold(m *policy.Mitigation, e policy.Entry) {
+func ClearUpstreamHold(m *record.Mitigation, e policy.Entry) {
 	if m.Hold.For == 0 {
 		return
 	}
-	m.Hold = policy.Hold{}
+	m.Hold = record.Hold{}
 	if end := e.At.Add(m.Lifetime); end.Before(m.Expires) {
 		m.Expires = end
 	}
-	if m.Phase == policy.Ending {
+	if m.Phase == record.Ending {
 		// The provider's blackhole may have hidden the attack, so allow time for it to show again.
-		m.EndsAt = e.At.Add(max(m.QuietTime(), policy.ProbeTime))
+		m.EndsAt = e.At.Add(max(m.QuietTime(), record.ProbeTime))
 	}
 	if m.EndsAt.After(m.Expires) {
 		m.EndsAt = m.Expires
@@ -96,21 +97,21 @@ func ClearUpstreamHold(m *policy.Mitigation, e policy.Entry) {
 
 // UpstreamHoldText describes when the upstream blackhole of m will be lifted, and the probe that
 // follows.
-func UpstreamHoldText(m *policy.Mitigation) string {
-	return fmt.Sprintf("it holds until %s, and is lifted then for %s to see whether the circuit fills again", m.Hold.Until.UTC().Format(time.RFC3339), reason.Span(policy.ProbeTime))
+func UpstreamHoldText(m *record.Mitigation) string {
+	return fmt.Sprintf("it holds until %s, and is lifted then for %s to see whether the circuit fills again", m.Hold.Until.UTC().Format(time.RFC3339), reason.Span(record.ProbeTime))
 }
 
 // endHoldOrProbe lifts the upstream step of m at the end of its hold, or ends m at the end of a
 // probe during which it had no rules. It adds the resulting change to d and returns it.
-func endHoldOrProbe(d *decision.Decision, s *policy.State, m *policy.Mitigation, e policy.Entry) policy.Change {
+func endHoldOrProbe(d *decision.Decision, s *policy.State, m *record.Mitigation, e policy.Entry) policy.Change {
 	if m.Idle() && decision.CheckFreeze(s, e).Code == "" {
-		cause := policy.EndAttackOver
-		if m.Phase == policy.Active { // The attack is reported again but does not fill the circuit.
-			cause = policy.EndExpired
+		cause := record.EndAttackOver
+		if m.Phase == record.Active { // The attack is reported again but does not fill the circuit.
+			cause = record.EndExpired
 		}
 		note := resumeRefusedText(m)
 		if note == "" {
-			note = fmt.Sprintf("the circuit was not full within %s after %s was lifted", reason.Span(policy.ProbeTime), m.Action)
+			note = fmt.Sprintf("the circuit was not full within %s after %s was lifted", reason.Span(record.ProbeTime), m.Action)
 		}
 		d.EndMitigation(m, cause, note, e)
 		return d.Changes[len(d.Changes)-1]
@@ -123,7 +124,7 @@ func endHoldOrProbe(d *decision.Decision, s *policy.State, m *policy.Mitigation,
 
 // resumeRefusedText explains why an upstream blackhole that was lifted for a probe could not be
 // restored. It returns "" if no escalation step of m was refused.
-func resumeRefusedText(m *policy.Mitigation) string {
+func resumeRefusedText(m *record.Mitigation) string {
 	if m.Blocked.Code == "" {
 		return ""
 	}
@@ -135,17 +136,17 @@ func resumeRefusedText(m *policy.Mitigation) string {
 // If there is none, or that step is refused, the copy has no rules during the probe. While the
 // cluster is frozen, the current hold or probe is extended instead, because the blackhole could not
 // be restored.
-func liftUpstreamForProbe(m *policy.Mitigation, s *policy.State, e policy.Entry) *policy.Mitigation {
+func liftUpstreamForProbe(m *record.Mitigation, s *policy.State, e policy.Entry) *record.Mitigation {
 	next, did := *m, "nothing"
 	if refusal := decision.CheckFreeze(s, e); refusal.Code != "" {
-		next.Hold.Until = e.At.Add(policy.ProbeTime)
+		next.Hold.Until = e.At.Add(record.ProbeTime)
 		extendExpiryPastHold(&next, s.Safeguards())
-		if next.Phase == policy.Ending {
+		if next.Phase == record.Ending {
 			StartHoldDown(&next, e)
 		}
 		if n := len(m.History); n == 0 || m.History[n-1].Code != refusal.Code {
 			// Record the freeze once, not at every extension.
-			next.AddEvent(policy.Event{At: e.At, What: policy.EventHeld, By: e.By, Code: refusal.Code, Text: "the mitigation stays unchanged, although its hold or probe has expired: " + refusal.Text})
+			next.AddEvent(record.Event{At: e.At, What: record.EventHeld, By: e.By, Code: refusal.Code, Text: "the mitigation stays unchanged, although its hold or probe has expired: " + refusal.Text})
 		}
 		return &next
 	}
@@ -169,20 +170,20 @@ func liftUpstreamForProbe(m *policy.Mitigation, s *policy.State, e policy.Entry)
 			next.Ladder = []inventory.Step{{Action: m.Action}}
 		}
 	}
-	next.Hold.Until = e.At.Add(policy.ProbeTime)
+	next.Hold.Until = e.At.Add(record.ProbeTime)
 	if end := e.At.Add(next.LifetimeAfterHold()); end.Before(next.Expires) {
 		next.Expires = end
 	}
-	next.AddEvent(policy.Event{
-		At: e.At, What: policy.EventRelaxed, By: e.By, Code: reason.Probe,
-		Text: fmt.Sprintf("%s instead of %s for a probe of %s: if the circuit fills again, the upstream blackhole returns immediately, for twice as long", did, m.Action, reason.Span(policy.ProbeTime)),
+	next.AddEvent(record.Event{
+		At: e.At, What: record.EventRelaxed, By: e.By, Code: reason.Probe,
+		Text: fmt.Sprintf("%s instead of %s for a probe of %s: if the circuit fills again, the upstream blackhole returns immediately, for twice as long", did, m.Action, reason.Span(record.ProbeTime)),
 	})
-	if next.Phase == policy.Ending {
+	if next.Phase == record.Ending {
 		StartHoldDown(&next, e)
 		requestDeescalationApproval(&next, e)
-	} else if next.Awaits.Kind == policy.AskStep {
+	} else if next.Awaits.Kind == record.AskStep {
 		// The approval request concerned the previous step.
-		next.Awaits = policy.PendingApproval{}
+		next.Awaits = record.PendingApproval{}
 	}
 	return &next
 }

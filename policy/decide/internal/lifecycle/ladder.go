@@ -16,13 +16,14 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/selection"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
 // NextStep returns the earliest time of the next escalation step of m, and the reason why that step
 // was refused or is waiting. Each result is zero if it does not apply. If the customer has opted
 // out, the time is zero and the reason reports the opt-out, even before the step is due.
-func NextStep(m *policy.Mitigation, s *policy.State) (at time.Time, waits reason.Reason) {
+func NextStep(m *record.Mitigation, s *policy.State) (at time.Time, waits reason.Reason) {
 	at, ok := m.StepDue()
 	if !ok {
 		return time.Time{}, m.Blocked
@@ -39,9 +40,9 @@ func NextStep(m *policy.Mitigation, s *policy.State) (at time.Time, waits reason
 // EscalateRequest moves mitigations whose attack outlasts their current escalation step to the next
 // step. The leader submits it, based on the reports that it has received in its current term.
 type EscalateRequest struct {
-	Reports []policy.AttackReport
+	Reports []record.AttackReport
 	// Loads holds the measured loads of the circuits to upstreams.
-	Loads []policy.LinkLoad `level:"3"`
+	Loads []record.LinkLoad `level:"3"`
 	// Attacks is an upper bound on the total rate of the attacks that no upstream discards. It is 0
 	// if unknown.
 	Attacks flowspec.BytesPerSecond `level:"3"`
@@ -72,7 +73,7 @@ func DecideEscalate(s *policy.State, r *EscalateRequest, e policy.Entry) decisio
 			relievable = withoutRPKIOrigin(s, upstreams)
 		}
 		full, refusal := circuitsToRelieve(links, relievable, m, report, e.At)
-		var next *policy.Mitigation
+		var next *record.Mitigation
 		switch {
 		case len(upstreams) == 0 || len(full) > 0:
 			next, refusal = escalate(m, trial, report, full, e)
@@ -96,7 +97,7 @@ func DecideEscalate(s *policy.State, r *EscalateRequest, e policy.Entry) decisio
 				gains = append(gains, fmt.Sprintf("M%d: %s", m.ID, upstreamRequestText(next, s, full)))
 			}
 		}
-		part := decision.Decision{Mitigations: []*policy.Mitigation{next}, Changes: []policy.Change{&policy.PutMitigation{Mitigation: next}}}
+		part := decision.Decision{Mitigations: []*record.Mitigation{next}, Changes: []policy.Change{&policy.PutMitigation{Mitigation: next}}}
 		UpdateMitigations(&d, part.Mitigations)
 		d.Changes = append(d.Changes, part.Changes...)
 		var err error
@@ -106,7 +107,7 @@ func DecideEscalate(s *policy.State, r *EscalateRequest, e policy.Entry) decisio
 	}
 	switch {
 	case len(d.Changes) == 0 && waits.Code != "":
-		return decision.Decision{Verdict: policy.Verdict{Kind: policy.Observed, Reason: waits}}
+		return decision.Decision{Verdict: record.Verdict{Kind: record.Observed, Reason: waits}}
 	case len(d.Changes) == 0:
 		return decision.Observef(reason.NothingToDo, 0, "no mitigation needs to escalate")
 	}
@@ -117,14 +118,14 @@ func DecideEscalate(s *policy.State, r *EscalateRequest, e policy.Entry) decisio
 	if len(gains) > 0 {
 		text += "; " + strings.Join(gains, "; ")
 	}
-	d.Verdict = policy.Verdict{Kind: policy.Mitigated, Reason: reason.Reason{Code: reason.Escalated, Text: text}}
+	d.Verdict = record.Verdict{Kind: record.Mitigated, Reason: reason.Reason{Code: reason.Escalated, Text: text}}
 	return d
 }
 
 // sortForEscalation returns the reports in the order in which their mitigations are escalated.
 // Those whose next step involves an upstream come last, with the largest attack first.
-func sortForEscalation(s *policy.State, reports []policy.AttackReport) []policy.AttackReport {
-	var out, asking []policy.AttackReport
+func sortForEscalation(s *policy.State, reports []record.AttackReport) []record.AttackReport {
+	var out, asking []record.AttackReport
 	for _, r := range reports {
 		if m, ok := s.Mitigation(r.ID); ok && len(m.NextAsks()) > 0 {
 			asking = append(asking, r)
@@ -139,10 +140,10 @@ func sortForEscalation(s *policy.State, reports []policy.AttackReport) []policy.
 // attackOutlastsStep reports whether the next escalation step of m is due and the attack continues.
 // The attack counts as continuing if the report r is recent and newer than the current step. The
 // report that started the step counts only if it revived m during an upstream probe.
-func attackOutlastsStep(m *policy.Mitigation, r policy.AttackReport, e policy.Entry) bool {
+func attackOutlastsStep(m *record.Mitigation, r record.AttackReport, e policy.Entry) bool {
 	due, ok := m.StepDue()
 	isDue := ok && !e.At.Before(due) && m.Expires.After(e.At)
-	fresh := e.At.Sub(r.At) <= policy.EscalationFreshness
+	fresh := e.At.Sub(r.At) <= record.EscalationFreshness
 	reportedDuringStep := r.At.After(m.StepSince) || m.Lifted() && r.At.Equal(m.StepSince)
 	return isDue && fresh && reportedDuringStep
 }
@@ -150,7 +151,7 @@ func attackOutlastsStep(m *policy.Mitigation, r policy.AttackReport, e policy.En
 // escalate returns a copy of m at its next escalation step, or nil and the refusal. If the step
 // needs approval, the copy stays at its current step and carries the approval request. The argument
 // full lists the saturated circuits that justify an upstream blackhole.
-func escalate(m *policy.Mitigation, s *policy.State, r policy.AttackReport, full []*FullCircuit, e policy.Entry) (*policy.Mitigation, reason.Reason) {
+func escalate(m *record.Mitigation, s *policy.State, r record.AttackReport, full []*FullCircuit, e policy.Entry) (*record.Mitigation, reason.Reason) {
 	to := m.NextStepIndex()
 	confidence := selection.JointConfidenceOf(m, s, r)
 	if reason := checkStepAllowed(m, s, to, confidence, e); reason.Code != "" {
@@ -179,7 +180,7 @@ func escalate(m *policy.Mitigation, s *policy.State, r policy.AttackReport, full
 		}
 		cp := *m
 		cp.Blocked = reason.Reason{}
-		RequestApproval(&cp, policy.PendingApproval{Kind: policy.AskStep, Step: to, Why: need}, s.Safeguards(), e)
+		RequestApproval(&cp, record.PendingApproval{Kind: record.AskStep, Step: to, Why: need}, s.Safeguards(), e)
 		return &cp, reason.Reason{}
 	}
 	if reason := checkStepRate(m, s, len(next.Rules), e); reason.Code != "" {
@@ -193,13 +194,13 @@ func escalate(m *policy.Mitigation, s *policy.State, r policy.AttackReport, full
 	if len(full) > 0 {
 		text += fmt.Sprintf("; %s; %s", upstreamRequestText(next, s, full), UpstreamHoldText(next))
 	}
-	next.AddEvent(policy.Event{At: e.At, What: policy.EventEscalated, By: e.By, Code: reason.Escalated, Text: text})
+	next.AddEvent(record.Event{At: e.At, What: record.EventEscalated, By: e.By, Code: reason.Escalated, Text: text})
 	return next, reason.Reason{}
 }
 
 // stepRelationText returns "in addition to" if m keeps the step of its previous version (the
 // argument was) in force, and "instead of" otherwise.
-func stepRelationText(m *policy.Mitigation, was *policy.Mitigation) string {
+func stepRelationText(m *record.Mitigation, was *record.Mitigation) string {
 	if len(m.Kept) > len(was.Kept) {
 		return "in addition to"
 	}
@@ -208,7 +209,7 @@ func stepRelationText(m *policy.Mitigation, was *policy.Mitigation) string {
 
 // stepApprovalReason returns the reason why the given escalation step of m needs approval, or the
 // zero Reason if it does not. The argument next is the mitigation after that step.
-func stepApprovalReason(step inventory.Step, s *policy.State, m, next *policy.Mitigation) reason.Reason {
+func stepApprovalReason(step inventory.Step, s *policy.State, m, next *record.Mitigation) reason.Reason {
 	var approvalReasons []string
 	if step.Mode == inventory.ModeApprove {
 		approvalReasons = append(approvalReasons, fmt.Sprintf("policy %s requires approval for this step", m.Policy))
@@ -244,26 +245,26 @@ func confidenceText(joint, stated float64) string {
 }
 
 // withStepRefused returns a copy of m that records the refusal of its next escalation step.
-func withStepRefused(m *policy.Mitigation, reason reason.Reason, e policy.Entry) *policy.Mitigation {
+func withStepRefused(m *record.Mitigation, reason reason.Reason, e policy.Entry) *record.Mitigation {
 	cp := *m
 	cp.Blocked = reason
-	cp.AddEvent(policy.Event{At: e.At, What: policy.EventStepRefused, By: e.By, Code: reason.Code, Text: reason.Text})
+	cp.AddEvent(record.Event{At: e.At, What: record.EventStepRefused, By: e.By, Code: reason.Code, Text: reason.Text})
 	return &cp
 }
 
 // WithStep returns a copy of m at the escalation step with the given index. The step is evaluated
 // like a new mitigation against s, and never widens the destinations of m.
-func WithStep(m *policy.Mitigation, s *policy.State, to int, e policy.Entry) (*policy.Mitigation, reason.Reason) {
+func WithStep(m *record.Mitigation, s *policy.State, to int, e policy.Entry) (*record.Mitigation, reason.Reason) {
 	return WithStepForRate(m, s, to, m.Diversion.Rate, e)
 }
 
 // WithStepForRate is like WithStep, but a scrubber must have free capacity for the given attack
 // rate.
-func WithStepForRate(m *policy.Mitigation, s *policy.State, to int, rate flowspec.BytesPerSecond, e policy.Entry) (next *policy.Mitigation, refusal reason.Reason) {
+func WithStepForRate(m *record.Mitigation, s *policy.State, to int, rate flowspec.BytesPerSecond, e policy.Entry) (next *record.Mitigation, refusal reason.Reason) {
 	if action := draft.WithUsableUpstreams(m, s, m.Ladder[to].Action); action.Scrubber != "" {
 		next, refusal = withScrubberStep(m, s, action, rate, e)
 	} else if next, refusal = withAction(m, s, m, action); refusal.Code == "" && to < draft.ScrubberStepIndex(m) {
-		next.Diversion = policy.Diversion{}
+		next.Diversion = record.Diversion{}
 	}
 	if refusal.Code == "" {
 		next.Step, next.StepSince = to, e.At
@@ -276,7 +277,7 @@ func WithStepForRate(m *policy.Mitigation, s *policy.State, to int, rate flowspe
 // withAction returns a copy of m with another action, evaluated against s like a new mitigation.
 // The argument old is the stored mitigation that the result replaces, and m is either that
 // mitigation or a modified copy of it. The result never has wider destinations than m.
-func withAction(m *policy.Mitigation, s *policy.State, old *policy.Mitigation, action attack.Action) (*policy.Mitigation, reason.Reason) {
+func withAction(m *record.Mitigation, s *policy.State, old *record.Mitigation, action attack.Action) (*record.Mitigation, reason.Reason) {
 	p, found, refusal := ReevaluateMitigation(m, s, old, true, action)
 	if refusal.Code != "" {
 		return nil, refusal
@@ -316,7 +317,7 @@ func withAction(m *policy.Mitigation, s *policy.State, old *policy.Mitigation, a
 // draftFromMitigation returns a draft that applies action to the destinations of m, recomputed
 // under s and never widened. It returns a refusal if the targets have changed owner, the action
 // does not suit their family, or no destination remains.
-func draftFromMitigation(m *policy.Mitigation, s *policy.State, action attack.Action) (*draft.Draft, reason.Reason) {
+func draftFromMitigation(m *record.Mitigation, s *policy.State, action attack.Action) (*draft.Draft, reason.Reason) {
 	if step := m.StepOfKind(action.RouteKind()); step != nil {
 		// Start from the step in force with the same kind of route. An earlier FlowSpec step may
 		// cover addresses that the current blackhole exempts.
@@ -340,11 +341,11 @@ func draftFromMitigation(m *policy.Mitigation, s *policy.State, action attack.Ac
 		LimitShares: draft.LimitSharesOf(m),
 	}
 	if old := MitigationReplacedBy(m, s); old != nil {
-		p.Replaced = []*policy.Mitigation{old}
+		p.Replaced = []*record.Mitigation{old}
 		p.ReplacedRules = p.ExclusiveRules(s, p.Replaced)
 	}
 	if action.Kind == attack.RTBH {
-		p.Variants = policy.MatchAll(family)
+		p.Variants = record.MatchAll(family)
 	}
 	whole := *m
 	if m.Action.Kind == attack.RTBH || len(m.Services) > 0 {

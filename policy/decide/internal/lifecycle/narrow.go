@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/draft"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -30,7 +31,7 @@ const maxAttacksToNarrow = inventory.MaxTargets
 // instead of narrowing to the draft's targets. That is so if the targets are the same, or if m is
 // in an upstream hold or probe. An aggregated mitigation also stays if it changed too recently or
 // would keep at least half of its addresses.
-func MustNotNarrow(m *policy.Mitigation, p *draft.Draft, e policy.Entry) bool {
+func MustNotNarrow(m *record.Mitigation, p *draft.Draft, e policy.Entry) bool {
 	if slices.Equal(m.Targets, p.Targets) || m.Hold.Until.After(e.At) {
 		return true
 	}
@@ -42,7 +43,7 @@ func MustNotNarrow(m *policy.Mitigation, p *draft.Draft, e policy.Entry) bool {
 
 // NotNarrowedText explains why, and until when, m stays unchanged although the reported targets
 // differ from its own. It returns "" if they do not differ.
-func NotNarrowedText(p *draft.Draft, m *policy.Mitigation, onlyCause bool, e policy.Entry) string {
+func NotNarrowedText(p *draft.Draft, m *record.Mitigation, onlyCause bool, e policy.Entry) string {
 	if slices.Equal(m.Targets, p.Targets) || slices.Equal(draft.ReportedTargetsOf(m), space.Fewest(p.ReportedTargets())) {
 		return ""
 	}
@@ -67,14 +68,14 @@ func NotNarrowedText(p *draft.Draft, m *policy.Mitigation, onlyCause bool, e pol
 
 // IsAtLeastHalfOf reports whether the given prefixes contain at least half as many addresses as the
 // destinations of m.
-func IsAtLeastHalfOf(pieces []netip.Prefix, m *policy.Mitigation) bool {
+func IsAtLeastHalfOf(pieces []netip.Prefix, m *record.Mitigation) bool {
 	return space.SizeOf(pieces)*2 >= space.SizeOf(m.Cut.Pieces)
 }
 
 // DecideNarrowing narrows m, which has several attacks, to the targets that these now report
 // together, and aggregates the targets again. It never widens m: targets outside m get a mitigation
 // of their own. It returns false if m stays unchanged.
-func DecideNarrowing(p *draft.Draft, s *policy.State, m *policy.Mitigation, attack *policy.PutAttack, e policy.Entry) (decision.Decision, bool) {
+func DecideNarrowing(p *draft.Draft, s *policy.State, m *record.Mitigation, attack *policy.PutAttack, e policy.Entry) (decision.Decision, bool) {
 	causes := len(m.Causes) + m.MoreCauses
 	hidden := m.Hold.Until.After(e.At) || len(m.OffloadedTo()) > 0
 	tooSoon := e.At.Sub(lastNarrowedAt(m)) < MinNarrowInterval
@@ -89,8 +90,8 @@ func DecideNarrowing(p *draft.Draft, s *policy.State, m *policy.Mitigation, atta
 	}
 	attack.Attack.Mitigation = m.ID
 	return decision.Decision{
-		Verdict:     policy.Verdict{Kind: policy.Merged, Mitigation: m.ID, Reason: reason.Reason{Code: reason.Narrowed, Text: text}},
-		Mitigations: []*policy.Mitigation{next},
+		Verdict:     record.Verdict{Kind: record.Merged, Mitigation: m.ID, Reason: reason.Reason{Code: reason.Narrowed, Text: text}},
+		Mitigations: []*record.Mitigation{next},
 		Changes:     []policy.Change{&policy.PutMitigation{Mitigation: next}, attack},
 	}, true
 }
@@ -98,7 +99,7 @@ func DecideNarrowing(p *draft.Draft, s *policy.State, m *policy.Mitigation, atta
 // narrowToReported returns a copy of m narrowed to the targets that its attacks report, and a
 // description of the change. The argument latest overrides the stored record of one attack. It
 // returns nil if m stays unchanged.
-func narrowToReported(p *draft.Draft, s *policy.State, m *policy.Mitigation, latest *policy.Attack, e policy.Entry) (*policy.Mitigation, string) {
+func narrowToReported(p *draft.Draft, s *policy.State, m *record.Mitigation, latest *record.Attack, e policy.Entry) (*record.Mitigation, string) {
 	left, known := RemainingTargets(m, s, latest)
 	left = space.Outermost(space.Intersect(space.Outermost(left), m.Targets))
 	if !known || len(left) == 0 {
@@ -113,7 +114,7 @@ func narrowToReported(p *draft.Draft, s *policy.State, m *policy.Mitigation, lat
 	if len(next.Reported) > 0 {
 		text += "; " + draft.CollateralText(next)
 	}
-	next.AddEvent(policy.Event{At: e.At, What: policy.EventNarrowed, By: e.By, Code: reason.Narrowed, Text: text})
+	next.AddEvent(record.Event{At: e.At, What: record.EventNarrowed, By: e.By, Code: reason.Narrowed, Text: text})
 	return next, text
 }
 
@@ -128,7 +129,7 @@ func ScheduleNarrowing(d *decision.Decision, s *policy.State, e policy.Entry) {
 		}
 		m := put.Mitigation
 		old, known := s.Mitigation(m.ID)
-		if !known || old.Phase != policy.Active || m.Phase != policy.Active {
+		if !known || old.Phase != record.Active || m.Phase != record.Active {
 			continue
 		}
 		lostCause := len(m.Causes)+m.MoreCauses < len(old.Causes)+old.MoreCauses
@@ -142,14 +143,14 @@ func ScheduleNarrowing(d *decision.Decision, s *policy.State, e policy.Entry) {
 
 // SetNarrowTime sets m.NarrowAt to the end of a hold-down time that starts now, or to the end of
 // MinNarrowInterval if that is later. m must be an unshared copy.
-func SetNarrowTime(m *policy.Mitigation, e policy.Entry) {
+func SetNarrowTime(m *record.Mitigation, e policy.Entry) {
 	m.NarrowAt = slices.MaxFunc([]time.Time{e.At.Add(max(m.QuietTime(), time.Second)), lastNarrowedAt(m).Add(MinNarrowInterval)}, time.Time.Compare)
 }
 
 // AttackHasShrunk reports whether the attack no longer includes some of its targets, and now covers
 // less than half of the addresses of m. The attack may never be reported again, so the caller
 // schedules the narrowing.
-func AttackHasShrunk(p *draft.Draft, s *policy.State, m *policy.Mitigation, now *policy.Attack) bool {
+func AttackHasShrunk(p *draft.Draft, s *policy.State, m *record.Mitigation, now *record.Attack) bool {
 	was, known := s.Attack(now.Source, now.AttackID)
 	if !known {
 		return false
@@ -160,7 +161,7 @@ func AttackHasShrunk(p *draft.Draft, s *policy.State, m *policy.Mitigation, now 
 // MustPersistNewTargets reports whether an attack's new targets must be logged immediately, because a
 // scheduled narrowing of m uses the logged targets without waiting for a report. So does the
 // revision of a rate limit that collectors share.
-func MustPersistNewTargets(m *policy.Mitigation, was, now *policy.Attack) bool {
+func MustPersistNewTargets(m *record.Mitigation, was, now *record.Attack) bool {
 	if slices.Equal(was.Targets, now.Targets) {
 		return false
 	}
@@ -172,7 +173,7 @@ func MustPersistNewTargets(m *policy.Mitigation, was, now *policy.Attack) bool {
 // NarrowOnSchedule returns a copy of m for the moment when its scheduled narrowing is due. The copy
 // is narrowed if possible. The narrowing is postponed while an upstream hold, an offload or
 // MinNarrowInterval lasts.
-func NarrowOnSchedule(m *policy.Mitigation, s *policy.State, e policy.Entry) *policy.Mitigation {
+func NarrowOnSchedule(m *record.Mitigation, s *policy.State, e policy.Entry) *record.Mitigation {
 	cp := *m
 	cp.NarrowAt = slices.MaxFunc([]time.Time{m.Hold.Until, m.OffloadsEnd(), lastNarrowedAt(m).Add(MinNarrowInterval)}, time.Time.Compare)
 	if cp.NarrowAt.After(e.At) {
@@ -188,7 +189,7 @@ func NarrowOnSchedule(m *policy.Mitigation, s *policy.State, e policy.Entry) *po
 	if !known {
 		p.SelectedPolicy = &inventory.Policy{}
 	}
-	if next, _ := narrowToReported(p, s, &cp, &policy.Attack{}, e); next != nil {
+	if next, _ := narrowToReported(p, s, &cp, &record.Attack{}, e); next != nil {
 		return next
 	}
 	return &cp
@@ -198,7 +199,7 @@ func NarrowOnSchedule(m *policy.Mitigation, s *policy.State, e policy.Entry) *po
 // policy specifies. It returns nil if those targets cover at least half of the addresses of m. It
 // also returns nil if the narrower mitigation is refused, has too many destinations, or would newly
 // have to drop some.
-func narrowedMitigation(p *draft.Draft, s *policy.State, m *policy.Mitigation, remaining []netip.Prefix) *policy.Mitigation {
+func narrowedMitigation(p *draft.Draft, s *policy.State, m *record.Mitigation, remaining []netip.Prefix) *record.Mitigation {
 	cp := *m
 	cp.Targets = remaining
 	if _, always := p.SelectedPolicy.Aggregates(p.Vector); always && m.Action.Kind != attack.RTBH {
@@ -225,10 +226,10 @@ func narrowedMitigation(p *draft.Draft, s *policy.State, m *policy.Mitigation, r
 
 // lastNarrowedAt returns the time at which m was last narrowed or took effect. A mitigation that
 // needed approval takes effect when it is approved.
-func lastNarrowedAt(m *policy.Mitigation) time.Time {
+func lastNarrowedAt(m *record.Mitigation) time.Time {
 	for _, ev := range slices.Backward(m.History) {
 		switch ev.What {
-		case policy.EventNarrowed, policy.EventApproved, policy.EventBreakGlass:
+		case record.EventNarrowed, record.EventApproved, record.EventBreakGlass:
 			return ev.At
 		default:
 		}
@@ -239,12 +240,12 @@ func lastNarrowedAt(m *policy.Mitigation) time.Time {
 // HasNotNarrowedEvent reports whether the history of m records, since its last narrowing, that m
 // stays unchanged although fewer targets are reported. The event is added once, so that further
 // reports cause no log entries.
-func HasNotNarrowedEvent(m *policy.Mitigation) bool {
+func HasNotNarrowedEvent(m *record.Mitigation) bool {
 	for _, ev := range slices.Backward(m.History) {
 		switch {
-		case ev.What == policy.EventHeld && ev.Code == reason.Repetition:
+		case ev.What == record.EventHeld && ev.Code == reason.Repetition:
 			return true
-		case ev.What == policy.EventNarrowed:
+		case ev.What == record.EventNarrowed:
 			return false
 		}
 	}
@@ -254,7 +255,7 @@ func HasNotNarrowedEvent(m *policy.Mitigation) bool {
 // RemainingTargets returns the targets that the attacks of m currently report. The argument latest
 // overrides the stored record of one attack. It returns false if the targets of some attack are
 // unknown.
-func RemainingTargets(m *policy.Mitigation, s *policy.State, latest *policy.Attack) ([]netip.Prefix, bool) {
+func RemainingTargets(m *record.Mitigation, s *policy.State, latest *record.Attack) ([]netip.Prefix, bool) {
 	out := slices.Clone(latest.Targets)
 	for _, c := range m.Causes {
 		if latest.IsCause(c) {
@@ -269,7 +270,7 @@ func RemainingTargets(m *policy.Mitigation, s *policy.State, latest *policy.Atta
 	if m.MoreCauses == 0 {
 		return out, true
 	}
-	unlisted := m.UnlistedAttacks(s)
+	unlisted := s.UnlistedAttacks(m)
 	for _, a := range unlisted {
 		out = append(out, a.Targets...)
 	}

@@ -11,10 +11,11 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/decision"
 	"github.com/tidegate/tidegate/policy/decide/internal/draft"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // QuarantineUntilText says when q ends, as a phrase that begins with "until".
-func QuarantineUntilText(q *policy.Quarantine) string {
+func QuarantineUntilText(q *record.Quarantine) string {
 	if q.Until.IsZero() {
 		return "until it is released"
 	}
@@ -23,14 +24,14 @@ func QuarantineUntilText(q *policy.Quarantine) string {
 
 // ObserveIfQuarantined returns an Observed decision and true if the signal's detector is
 // quarantined. End signals are handled before this check, so they still take effect.
-func ObserveIfQuarantined(s *policy.State, sig *attack.Signal, att policy.Attack, e policy.Entry) (d decision.Decision, quarantined bool) {
+func ObserveIfQuarantined(s *policy.State, sig *attack.Signal, att record.Attack, e policy.Entry) (d decision.Decision, quarantined bool) {
 	q, quarantined := s.Quarantined(sig.Source, e.At)
 	if !quarantined {
 		return decision.Decision{}, false
 	}
 	stays := ""
-	id := policy.MitigationID(0)
-	if m, ok := s.Mitigation(att.Mitigation); ok && m.Phase == policy.Active {
+	id := record.MitigationID(0)
+	if m, ok := s.Mitigation(att.Mitigation); ok && m.Phase == record.Active {
 		id, stays = m.ID, fmt.Sprintf("; M%d stays while the attack is reported", m.ID)
 	}
 	return decision.Observef(reason.SourceQuarantined, id, "%s is in quarantine by %s, %s (%s): its signals start nothing new%s",
@@ -40,7 +41,7 @@ func ObserveIfQuarantined(s *policy.State, sig *attack.Signal, att policy.Attack
 // HasUnquarantinedSource reports whether an attack of m comes from a detector that is not
 // quarantined at time t. It also returns true if m has no causes, or has more than it lists
 // (MoreCauses).
-func HasUnquarantinedSource(m *policy.Mitigation, s *policy.State, t time.Time) bool {
+func HasUnquarantinedSource(m *record.Mitigation, s *policy.State, t time.Time) bool {
 	if s.QuarantineCount() == 0 || m.MoreCauses > 0 || len(m.Causes) == 0 {
 		return true
 	}
@@ -83,7 +84,7 @@ func CheckStartRate(p *draft.Draft, s *policy.State, n int, e policy.Entry) (rea
 // checkStepAllowed returns a refusal if m may not escalate to the step with the given index: the
 // cluster is frozen, the detectors of m are quarantined, the customer has opted out, or the
 // confidence is below the safeguards' minimum.
-func checkStepAllowed(m *policy.Mitigation, s *policy.State, to int, confidence float64, e policy.Entry) reason.Reason {
+func checkStepAllowed(m *record.Mitigation, s *policy.State, to int, confidence float64, e policy.Entry) reason.Reason {
 	if r := decision.CheckFreeze(s, e); r.Code != "" {
 		return r
 	}
@@ -98,7 +99,7 @@ func checkStepAllowed(m *policy.Mitigation, s *policy.State, to int, confidence 
 
 // CheckOptOut returns a refusal if the customer of m has opted out of automatic mitigation for its
 // vector, so that policies may do nothing further for the attack.
-func CheckOptOut(m *policy.Mitigation, s *policy.State) reason.Reason {
+func CheckOptOut(m *record.Mitigation, s *policy.State) reason.Reason {
 	if c, ok := s.Customer(m.Customer); ok {
 		return c.OptedOut(m.Vector)
 	}
@@ -106,7 +107,7 @@ func CheckOptOut(m *policy.Mitigation, s *policy.State) reason.Reason {
 }
 
 // checkStepRate is like CheckStartRate for an escalation step of m that has n rules.
-func checkStepRate(m *policy.Mitigation, s *policy.State, n int, e policy.Entry) reason.Reason {
+func checkStepRate(m *record.Mitigation, s *policy.State, n int, e policy.Entry) reason.Reason {
 	p := draft.Draft{Source: m.Source, PolicyName: m.Policy}
 	r, _ := CheckStartRate(&p, s, n, e)
 	return r

@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/selection"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -55,7 +56,7 @@ func applyPolicyDefaults(p *draft.Draft, s *policy.State, r *StartRequest, match
 	p.Variants, p.Notes, refusal = vectorMatchesWith(sig, match, p.Action, f)
 	if !hasAction && pol.Scales() && p.Customer.Bottleneck() > 0 {
 		rate, _ := NewCircuitLoad(s, p.Customer, sig, p.Groups, attack.CommonShare(p.Variants)).RateLimit(pol.CapacityShare)
-		p.Action.Rate = policy.RoundLimit(rate)
+		p.Action.Rate = record.RoundLimit(rate)
 		notes = []string{fmt.Sprintf("policy %s answers %s with %s for a capacity of %s", pol.Name, r.Vector, p.Action, p.Customer.Bottleneck())}
 	}
 	p.Notes = slices.Concat(notes, p.Notes)
@@ -123,7 +124,7 @@ func vectorMatchesWith(sig *attack.Signal, own *flowspec.Match, a attack.Action,
 			"regardless of the match %q; leave the match out, or name another action", own.String())
 	}
 	if a.Scrubber != "" && len(own.Components) == 0 {
-		return policy.MatchAll(f), nil, reason.Reason{}
+		return record.MatchAll(f), nil, reason.Reason{}
 	}
 	variants, notes, refusal := draft.MatchesForSignal(sig, a, f)
 	if refusal.Code != "" || len(own.Components) == 0 {
@@ -208,7 +209,7 @@ type CircuitLoad struct {
 
 // NewCircuitLoad returns the load that sig describes on the customer's bottleneck.
 func NewCircuitLoad(s *policy.State, customer *inventory.Customer, sig *attack.Signal, groups []string, collateral float64) CircuitLoad {
-	routers, clients := s.Enforcing(s.Receivers(&policy.Mitigation{Targets: sig.Targets, Groups: groups}))
+	routers, clients := s.Enforcing(s.Receivers(&record.Mitigation{Targets: sig.Targets, Groups: groups}))
 	l := CircuitLoad{8 * float64(customer.Bottleneck()), sig.BitsPerSecond, sig.BaselineBitsPerSecond, collateral, float64(max(routers+clients, 1))}
 	length := sig.MeanLength()
 	if l.Attack == 0 {

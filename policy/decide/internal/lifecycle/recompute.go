@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide/internal/draft"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -19,7 +20,7 @@ const UnlimitedDepth = 128
 // RecomputedCut holds the destinations and matches that remain of a mitigation after a document
 // change. It never covers more than the mitigation did.
 type RecomputedCut struct {
-	Cut      policy.Cut
+	Cut      record.Cut
 	Parts    []attack.Part // empty if nothing remains
 	Services []attack.Service
 	Notes    []string // notes about the exempt services
@@ -33,7 +34,7 @@ type RecomputedCut struct {
 // RecomputeParts recomputes the destinations of m against the state s, using the given matches. If
 // the action exempts services, the customer's current services are exempted in addition to those
 // exempted before. If the routers lack capacity, the smallest destinations are dropped first.
-func RecomputeParts(m *policy.Mitigation, s *policy.State, variants []flowspec.Match, b *RouterBudget) RecomputedCut {
+func RecomputeParts(m *record.Mitigation, s *policy.State, variants []flowspec.Match, b *RouterBudget) RecomputedCut {
 	limit := max(s.Safeguards().MaxPieces, len(m.Cut.Pieces))
 	services := m.Services
 	if c, ok := s.Customer(m.Customer); ok && m.Action.SparesServices() {
@@ -90,7 +91,7 @@ func RecomputeParts(m *policy.Mitigation, s *policy.State, variants []flowspec.M
 
 // recomputeBlackhole recomputes the routes of a blackhole, omitting those that cover an address of
 // a service.
-func recomputeBlackhole(m *policy.Mitigation, s *policy.State, services []attack.Service, limit int) RecomputedCut {
+func recomputeBlackhole(m *record.Mitigation, s *policy.State, services []attack.Service, limit int) RecomputedCut {
 	next := RecomputedCut{Cut: draft.RecomputeDestinations(s, m, limit), Services: services}
 	all := next.Cut.Pieces
 	next.Cut.Pieces = slices.DeleteFunc(slices.Clone(all), func(p netip.Prefix) bool {
@@ -107,9 +108,9 @@ func recomputeBlackhole(m *policy.Mitigation, s *policy.State, services []attack
 // enforceableParts adapts the matches of each part to the routers that receive m, and omits the
 // parts that some router cannot enforce. It also returns a note for each rule that is missing from
 // a remaining part.
-func enforceableParts(m *policy.Mitigation, s *policy.State, parts []attack.Part) (out []attack.Part, missing []string) {
+func enforceableParts(m *record.Mitigation, s *policy.State, parts []attack.Part) (out []attack.Part, missing []string) {
 	for _, x := range parts {
-		p := draft.Draft{Origin: m.Origin, Vector: m.Vector, Action: m.Action, Groups: m.Groups, Targets: m.Targets, Variants: x.Matches, Cut: policy.Cut{Pieces: x.Pieces}}
+		p := draft.Draft{Origin: m.Origin, Vector: m.Vector, Action: m.Action, Groups: m.Groups, Targets: m.Targets, Variants: x.Matches, Cut: record.Cut{Pieces: x.Pieces}}
 		if p.FitMatchesToRouters(s).Code == "" {
 			out = append(out, attack.Part{Pieces: x.Pieces, Matches: p.Variants})
 			missing = append(missing, p.MissingRules...)
@@ -120,7 +121,7 @@ func enforceableParts(m *policy.Mitigation, s *policy.State, parts []attack.Part
 
 // LostRuleNotes returns a note for each rule that a router cannot express, unless m already has
 // that note.
-func (next *RecomputedCut) LostRuleNotes(m *policy.Mitigation) (texts []string) {
+func (next *RecomputedCut) LostRuleNotes(m *record.Mitigation) (texts []string) {
 	for _, note := range next.missingRules {
 		text := "loses a rule, so " + note
 		if !slices.Contains(m.Notes, note) && !slices.Contains(m.Notes, text) {
@@ -132,7 +133,7 @@ func (next *RecomputedCut) LostRuleNotes(m *policy.Mitigation) (texts []string) 
 
 // HasCapacityFor reports whether the routers have capacity for m with the given parts. The capacity
 // that m uses now always counts as available. A nil budget imposes no limit.
-func (b *RouterBudget) HasCapacityFor(m *policy.Mitigation, parts []attack.Part) bool {
+func (b *RouterBudget) HasCapacityFor(m *record.Mitigation, parts []attack.Part) bool {
 	if b == nil {
 		return true
 	}
@@ -161,7 +162,7 @@ func (b *RouterBudget) HasCapacityFor(m *policy.Mitigation, parts []attack.Part)
 }
 
 // advertisedRules returns m.Rules without the rules that composition suppresses.
-func advertisedRules(m *policy.Mitigation) []flowspec.Rule {
+func advertisedRules(m *record.Mitigation) []flowspec.Rule {
 	if len(m.Overlaps) == 0 {
 		return m.Rules
 	}
@@ -177,7 +178,7 @@ func advertisedRules(m *policy.Mitigation) []flowspec.Rule {
 // widening its destinations. The argument old is the mitigation that the result replaces: either m
 // itself, or the mitigation that currently handles the attacks of m. oldEnds specifies whether that
 // mitigation ends as a result.
-func ReevaluateMitigation(m *policy.Mitigation, s *policy.State, old *policy.Mitigation, oldEnds bool, action attack.Action) (*draft.Draft, draft.RelatedMitigations, reason.Reason) {
+func ReevaluateMitigation(m *record.Mitigation, s *policy.State, old *record.Mitigation, oldEnds bool, action attack.Action) (*draft.Draft, draft.RelatedMitigations, reason.Reason) {
 	p, refusal := draftFromMitigation(m, s, action)
 	if refusal.Code == "" {
 		refusal = p.Customer.RefusesAll()
@@ -193,7 +194,7 @@ func ReevaluateMitigation(m *policy.Mitigation, s *policy.State, old *policy.Mit
 		p.ReplacedRules = step.Rules
 		if !slices.Equal(m.Targets, old.Targets) {
 			// A rule that another mitigation also has frees no capacity.
-			p.ReplacedRules, p.IsNarrowing = p.ExclusiveRules(s, []*policy.Mitigation{old}), true
+			p.ReplacedRules, p.IsNarrowing = p.ExclusiveRules(s, []*record.Mitigation{old}), true
 		}
 	}
 	refusal = p.MakeEnforceable(s)
@@ -211,11 +212,11 @@ func ReevaluateMitigation(m *policy.Mitigation, s *policy.State, old *policy.Mit
 
 // stepsKeptInForce returns the escalation steps of m whose rules stay announced when m moves to the
 // given action, such as FlowSpec rules that remain beside a blackhole.
-func stepsKeptInForce(m *policy.Mitigation, action attack.Action) []policy.KeptStep {
-	var kept []policy.KeptStep
+func stepsKeptInForce(m *record.Mitigation, action attack.Action) []record.KeptStep {
+	var kept []record.KeptStep
 	for step := range m.InForce {
 		if step.Action.RouteKind() < action.RouteKind() {
-			kept = append(kept, policy.KeptStep{Action: step.Action, Pieces: step.Cut.Pieces, Rules: step.Rules, Services: step.Services})
+			kept = append(kept, record.KeptStep{Action: step.Action, Pieces: step.Cut.Pieces, Rules: step.Rules, Services: step.Services})
 		}
 	}
 	return kept
@@ -224,17 +225,17 @@ func stepsKeptInForce(m *policy.Mitigation, action attack.Action) []policy.KeptS
 // RecomputeKeptSteps recomputes the earlier escalation steps that m keeps in force, for its current
 // targets and the protected space of the later state. It reports whether any rule changed, and
 // describes the coverage that the steps lose. It modifies m, which must be an unshared copy.
-func RecomputeKeptSteps(m *policy.Mitigation, before, after *policy.State, b *RouterBudget) (changed bool, lost []string) {
-	var kept []policy.KeptStep
+func RecomputeKeptSteps(m *record.Mitigation, before, after *policy.State, b *RouterBudget) (changed bool, lost []string) {
+	var kept []record.KeptStep
 	var sources []flowspec.Match
 	for _, k := range m.Kept {
 		was := m.AtKeptStep(k)
 		variants := slices.DeleteFunc(slices.Clone(was.Variants), func(v flowspec.Match) bool { return draft.SourceNewlyProtected(before, after, v) })
-		now := policy.KeptStep{Action: k.Action}
+		now := record.KeptStep{Action: k.Action}
 		if len(variants) > 0 && (k.Action.Scrubber != "" || draft.CheckRedirectTarget(after, k.Action, m.Targets).Code == "") {
 			next := RecomputeParts(was, after, variants, b)
 			if rules, refusal := draft.MakeRules(next.Parts, k.Action, draft.LimitSharesOf(was)); refusal.Code == "" && len(rules) > 0 {
-				now = policy.KeptStep{Action: k.Action, Pieces: next.Cut.Pieces, Rules: rules, Services: next.Services}
+				now = record.KeptStep{Action: k.Action, Pieces: next.Cut.Pieces, Rules: rules, Services: next.Services}
 				kept = append(kept, now)
 				lost = append(lost, next.LostRuleNotes(m)...)
 			}

@@ -8,17 +8,18 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide/internal/decision"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // RenewRequest extends mitigations whose attack is still reported, to a full lifetime after the
 // last report. The leader submits it at most once a second, based on the reports that it has
 // received in its current term.
 type RenewRequest struct {
-	IDs []policy.MitigationID
+	IDs []record.MitigationID
 	// Attacks holds the Source, AttackID, Seq and Digest of the last signal of each attack. An
 	// entry that is newer than the State's record is stored if its mitigation is renewed, so that
 	// sequence numbers survive a change of leader.
-	Attacks []policy.Attack
+	Attacks []record.Attack
 	// Reported holds the time of the last report for each entry of IDs. A missing time means now.
 	Reported []time.Time `level:"3"`
 }
@@ -29,11 +30,11 @@ func (*RenewRequest) IsRequest() {}
 // Renews reports whether a signal with this verdict shows that the attack of the verdict's
 // mitigation continues, so that the mitigation is renewed for its full lifetime. This includes
 // stale signals and those of a quarantined detector, although they start and change nothing.
-func Renews(v *policy.Verdict, sig *attack.Signal) bool {
+func Renews(v *record.Verdict, sig *attack.Signal) bool {
 	switch {
 	case v.Mitigation == 0 || sig.Drill || sig.Kind == attack.SignalEnd:
 		return false
-	case v.Kind == policy.Mitigated, v.Kind == policy.Merged:
+	case v.Kind == record.Mitigated, v.Kind == record.Merged:
 		return true
 	}
 	return v.Reason.Code == reason.SourceQuarantined || v.Reason.Code == reason.Stale
@@ -42,9 +43,9 @@ func Renews(v *policy.Verdict, sig *attack.Signal) bool {
 // RenewalDue reports whether the expiry of an active mitigation should be extended now, given the
 // time at which its attack was last reported. Renewal waits until half of the lifetime has passed,
 // so that it is logged about twice per lifetime and not for every report.
-func RenewalDue(m *policy.Mitigation, reported, now time.Time) bool {
+func RenewalDue(m *record.Mitigation, reported, now time.Time) bool {
 	until := m.CapByBreakGlass(reported.Add(m.Lifetime))
-	halfElapsed := m.Phase == policy.Active && m.Expires.Sub(now) < m.Lifetime/2
+	halfElapsed := m.Phase == record.Active && m.Expires.Sub(now) < m.Lifetime/2
 	extends := until.After(m.Expires) && until.After(now)
 	return halfElapsed && reported.Before(m.Expires) && extends
 }
@@ -53,7 +54,7 @@ func RenewalDue(m *policy.Mitigation, reported, now time.Time) bool {
 // attack.
 func DecideRenew(s *policy.State, r *RenewRequest, e policy.Entry) decision.Decision {
 	var d decision.Decision
-	seen := make(map[policy.MitigationID]bool, len(r.IDs))
+	seen := make(map[record.MitigationID]bool, len(r.IDs))
 	for i, id := range r.IDs {
 		reported := e.At
 		if i < len(r.Reported) {
@@ -83,7 +84,7 @@ func DecideRenew(s *policy.State, r *RenewRequest, e policy.Entry) decision.Deci
 		known.At = e.At
 		d.Changes = append(d.Changes, &policy.PutAttack{Attack: known})
 	}
-	d.Verdict = policy.Verdict{Kind: policy.Mitigated, Reason: reason.Renewed.Textf("%s renewed to %s full lifetime",
+	d.Verdict = record.Verdict{Kind: record.Mitigated, Reason: reason.Renewed.Textf("%s renewed to %s full lifetime",
 		format.Plural(len(d.Mitigations), "mitigation"), reason.Choose(len(d.Mitigations), "its", "their"))}
 	return d
 }

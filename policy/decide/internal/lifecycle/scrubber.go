@@ -13,15 +13,16 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/draft"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
 // ScrubberAction returns the redirect to the scrubber that m uses or is waiting for.
-func ScrubberAction(m *policy.Mitigation) attack.Action { return attack.Scrub(m.Diversion.Scrubber) }
+func ScrubberAction(m *record.Mitigation) attack.Action { return attack.Scrub(m.Diversion.Scrubber) }
 
 // destinationsIncludingServices returns the destinations of m, plus the addresses that m leaves out
 // only because all matching traffic to them belongs to a declared service.
-func destinationsIncludingServices(m *policy.Mitigation, c *inventory.Customer) []netip.Prefix {
+func destinationsIncludingServices(m *record.Mitigation, c *inventory.Customer) []netip.Prefix {
 	if !m.Action.SparesServices() || len(m.Cut.Unprotected) == 0 {
 		return space.Fewest(m.Cut.Pieces)
 	}
@@ -31,7 +32,7 @@ func destinationsIncludingServices(m *policy.Mitigation, c *inventory.Customer) 
 
 // withScrubberStep is like withAction for an escalation step that diverts to a scrubber. If the
 // scrubber is unavailable or lacks capacity, the step uses the first permitted fallback action.
-func withScrubberStep(m *policy.Mitigation, s *policy.State, action attack.Action, rate flowspec.BytesPerSecond, e policy.Entry) (next *policy.Mitigation, refusal reason.Reason) {
+func withScrubberStep(m *record.Mitigation, s *policy.State, action attack.Action, rate flowspec.BytesPerSecond, e policy.Entry) (next *record.Mitigation, refusal reason.Reason) {
 	name := action.Scrubber
 	_, standby := draft.ResolveScrubber(s, action, m.Family())
 	if standby.Code == "" && !m.DivertedTo(name) {
@@ -45,7 +46,7 @@ func withScrubberStep(m *policy.Mitigation, s *policy.State, action attack.Actio
 	for _, a := range actions {
 		next, refusal = withAction(m, s, m, a)
 		if refusal.Code == "" {
-			next.Diversion = policy.Diversion{Scrubber: name, Rate: rate, Standby: standby}
+			next.Diversion = record.Diversion{Scrubber: name, Rate: rate, Standby: standby}
 			break
 		}
 	}
@@ -54,28 +55,28 @@ func withScrubberStep(m *policy.Mitigation, s *policy.State, action attack.Actio
 
 // withFlowSpecAction returns a copy of m with another FlowSpec action. If m is currently at a
 // blackhole step, the action replaces that of the earlier FlowSpec step that m keeps in force.
-func withFlowSpecAction(m *policy.Mitigation, s *policy.State, action attack.Action) (*policy.Mitigation, reason.Reason) {
+func withFlowSpecAction(m *record.Mitigation, s *policy.State, action attack.Action) (*record.Mitigation, reason.Reason) {
 	next, refusal := withAction(m, s, m, action)
 	if refusal.Code != "" || m.Action.RouteKind() == wanted.FlowSpec {
 		return next, refusal
 	}
 	cp := withoutFlowSpec(m)
-	cp.Kept = slices.Insert(cp.Kept, 0, policy.KeptStep{Action: next.Action, Pieces: next.Cut.Pieces, Rules: next.Rules, Services: next.Services})
+	cp.Kept = slices.Insert(cp.Kept, 0, record.KeptStep{Action: next.Action, Pieces: next.Cut.Pieces, Rules: next.Rules, Services: next.Services})
 	return cp, reason.Reason{}
 }
 
-func withoutFlowSpec(m *policy.Mitigation) *policy.Mitigation {
+func withoutFlowSpec(m *record.Mitigation) *record.Mitigation {
 	cp := *m
 	if m.Action.RouteKind() == wanted.FlowSpec {
 		cp.Rules = nil
 	}
-	cp.Kept = slices.DeleteFunc(slices.Clone(m.Kept), func(k policy.KeptStep) bool { return k.Action.RouteKind() == wanted.FlowSpec })
+	cp.Kept = slices.DeleteFunc(slices.Clone(m.Kept), func(k record.KeptStep) bool { return k.Action.RouteKind() == wanted.FlowSpec })
 	return &cp
 }
 
 // divertToScrubber returns a copy of m that redirects to the current target of its scrubber, or nil
 // and the refusal.
-func divertToScrubber(m *policy.Mitigation, s *policy.State, e policy.Entry) (*policy.Mitigation, reason.Reason) {
+func divertToScrubber(m *record.Mitigation, s *policy.State, e policy.Entry) (*record.Mitigation, reason.Reason) {
 	if refusal := draft.CheckSources(s, m.Diversion.Matches); refusal.Code != "" {
 		return nil, refusal
 	}
@@ -88,7 +89,7 @@ func divertToScrubber(m *policy.Mitigation, s *policy.State, e policy.Entry) (*p
 	if m.Diversion.Standby.Code == "" {
 		text += " at its new redirect target"
 	}
-	next.AddEvent(policy.Event{At: e.At, What: policy.EventDiverted, By: e.By, Code: reason.Scrubbers, Text: text})
+	next.AddEvent(record.Event{At: e.At, What: record.EventDiverted, By: e.By, Code: reason.Scrubbers, Text: text})
 	return next, reason.Reason{}
 }
 
@@ -98,12 +99,12 @@ func divertToScrubber(m *policy.Mitigation, s *policy.State, e policy.Entry) (*p
 // Without a usable fallback, the result is nil if m is on canary trial, or belongs to a policy and
 // is at its scrubber step. The caller must then end m, so that other policies can respond to its
 // attacks. Any other mitigation continues without FlowSpec rules.
-func fallBackFromScrubber(m *policy.Mitigation, s *policy.State, cause reason.Reason, e policy.Entry) (*policy.Mitigation, reason.Reason) {
-	var next *policy.Mitigation
+func fallBackFromScrubber(m *record.Mitigation, s *policy.State, cause reason.Reason, e policy.Entry) (*record.Mitigation, reason.Reason) {
+	var next *record.Mitigation
 	refusal := ""
 	for _, action := range draft.ScrubberFallbackActions(m) {
 		var refused reason.Reason
-		if m.Origin != policy.FromPolicy {
+		if m.Origin != record.FromPolicy {
 			refused = draft.CheckSources(s, m.AttackMatches())
 		}
 		if refused.Code == "" {
@@ -116,15 +117,15 @@ func fallBackFromScrubber(m *policy.Mitigation, s *policy.State, cause reason.Re
 		refusal = cmp.Or(refusal, fmt.Sprintf("; the fallback (%s) is refused: %s", action, refused.Text))
 	}
 	switch cause.Text += refusal; {
-	case next != nil && m.Origin != policy.FromPolicy:
+	case next != nil && m.Origin != record.FromPolicy:
 		next.Diversion.Matches = m.Variants
 	case next != nil:
-	case m.Origin == policy.FromPolicy && m.Action.Scrubber != "" || m.Canary.Router != "":
+	case m.Origin == record.FromPolicy && m.Action.Scrubber != "" || m.Canary.Router != "":
 		return nil, cause
 	default:
 		next = withoutFlowSpec(m)
 	}
 	next.Diversion.Standby = cause
-	next.AddEvent(policy.Event{At: e.At, What: policy.EventFellBack, By: e.By, Code: cause.Code, Text: next.FallbackText()})
+	next.AddEvent(record.Event{At: e.At, What: record.EventFellBack, By: e.By, Code: cause.Code, Text: next.FallbackText()})
 	return next, cause
 }

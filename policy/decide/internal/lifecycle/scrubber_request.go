@@ -14,14 +14,15 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/draft"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // ScrubberRequest records the health of scrubbers, and moves mitigations between scrubbers and
 // their fallback actions. The leader submits it every second.
 type ScrubberRequest struct {
-	Checks []policy.ScrubberCheck `level:"4"`
+	Checks []record.ScrubberCheck `level:"4"`
 	// Rates holds the current attack rates. A mitigation without an entry keeps its logged rate.
-	Rates []policy.DiversionRate `level:"4"`
+	Rates []record.DiversionRate `level:"4"`
 	// Leading is how long this node has been the leader and able to run health checks.
 	Leading time.Duration `level:"4"`
 }
@@ -43,7 +44,7 @@ type ScrubberPass struct {
 	S        *policy.State
 	E        policy.Entry
 	D        decision.Decision
-	rates    map[policy.MitigationID]flowspec.BytesPerSecond
+	rates    map[record.MitigationID]flowspec.BytesPerSecond
 	loads    map[string]flowspec.BytesPerSecond // total diverted rate, by scrubber
 	Messages []string
 	// Weakenings holds the entries of messages that describe more traffic being let through.
@@ -55,8 +56,8 @@ type ScrubberPass struct {
 func DecideScrubbers(s *policy.State, r *ScrubberRequest, e policy.Entry) decision.Decision {
 	x := ScrubberPass{S: s, E: e}
 	for d := range s.Scrubbers() {
-		var check policy.ScrubberCheck
-		if i := slices.IndexFunc(r.Checks, func(c policy.ScrubberCheck) bool { return c.Name == d.Name }); i >= 0 {
+		var check record.ScrubberCheck
+		if i := slices.IndexFunc(r.Checks, func(c record.ScrubberCheck) bool { return c.Name == d.Name }); i >= 0 {
 			check = r.Checks[i]
 		}
 		was := s.ScrubberStatus(d.Name)
@@ -72,7 +73,7 @@ func DecideScrubbers(s *policy.State, r *ScrubberRequest, e policy.Entry) decisi
 	case len(x.D.Changes) == 0:
 		return decision.Observef(reason.NothingToDo, 0, "no scrubber has changed")
 	}
-	x.D.Verdict = policy.Verdict{Kind: policy.Mitigated, Reason: reason.Scrubbers.Textf("%s", cmp.Or(strings.Join(x.Messages, "; "), "scrubber load updated"))}
+	x.D.Verdict = record.Verdict{Kind: record.Mitigated, Reason: reason.Scrubbers.Textf("%s", cmp.Or(strings.Join(x.Messages, "; "), "scrubber load updated"))}
 	return x.D
 }
 
@@ -83,16 +84,16 @@ func (x *ScrubberPass) applyChange(c policy.Change) {
 	}
 }
 
-func (x *ScrubberPass) putMitigation(m *policy.Mitigation) {
+func (x *ScrubberPass) putMitigation(m *record.Mitigation) {
 	m.Diversion.Rate = x.rates[m.ID]
-	UpdateMitigations(&x.D, []*policy.Mitigation{m})
+	UpdateMitigations(&x.D, []*record.Mitigation{m})
 	x.applyChange(&policy.PutMitigation{Mitigation: m})
 }
 
 // ReconcileDiversions first moves mitigations off scrubbers that are unavailable or overloaded, and
 // then back to scrubbers with free capacity. Finally it logs the rates that have drifted.
-func (x *ScrubberPass) ReconcileDiversions(rates []policy.DiversionRate) {
-	x.rates, x.loads = map[policy.MitigationID]flowspec.BytesPerSecond{}, map[string]flowspec.BytesPerSecond{}
+func (x *ScrubberPass) ReconcileDiversions(rates []record.DiversionRate) {
+	x.rates, x.loads = map[record.MitigationID]flowspec.BytesPerSecond{}, map[string]flowspec.BytesPerSecond{}
 	all := slices.Collect(x.S.Diversions())
 	for _, m := range all {
 		x.rates[m.ID] = m.Diversion.Rate
@@ -110,7 +111,7 @@ func (x *ScrubberPass) ReconcileDiversions(rates []policy.DiversionRate) {
 		x.shedOverload(d)
 	}
 	for _, m := range slices.Collect(x.S.Diversions()) {
-		if m.Diversion.Standby.Code != "" && m.Phase == policy.Active {
+		if m.Diversion.Standby.Code != "" && m.Phase == record.Active {
 			x.resumeDiversion(m)
 		}
 	}
@@ -130,7 +131,7 @@ func (x *ScrubberPass) ReconcileDiversions(rates []policy.DiversionRate) {
 
 // verifyDiversion moves a diverted mitigation to its fallback if its scrubber is unavailable, and
 // updates its redirect if the scrubber's target has changed.
-func (x *ScrubberPass) verifyDiversion(m *policy.Mitigation) {
+func (x *ScrubberPass) verifyDiversion(m *record.Mitigation) {
 	fault := x.S.ScrubberFault(m.Diversion.Scrubber)
 	action, missing := draft.ResolveScrubber(x.S, ScrubberAction(m), m.Family())
 	fault = cmp.Or(fault, missing, draft.CheckRedirectTarget(x.S, action, m.Targets))
@@ -142,7 +143,7 @@ func (x *ScrubberPass) verifyDiversion(m *policy.Mitigation) {
 	}
 }
 
-func (x *ScrubberPass) divertMitigation(m *policy.Mitigation) reason.Reason {
+func (x *ScrubberPass) divertMitigation(m *record.Mitigation) reason.Reason {
 	next, refusal := divertToScrubber(m, x.S, x.E)
 	if refusal.Code == "" {
 		x.putMitigation(next)
@@ -152,7 +153,7 @@ func (x *ScrubberPass) divertMitigation(m *policy.Mitigation) reason.Reason {
 }
 
 // moveToFallback moves m from its scrubber to its fallback action, or ends m if it cannot continue.
-func (x *ScrubberPass) moveToFallback(m *policy.Mitigation, cause reason.Reason) {
+func (x *ScrubberPass) moveToFallback(m *record.Mitigation, cause reason.Reason) {
 	x.loads[m.Diversion.Scrubber] -= x.rates[m.ID]
 	next, cause := fallBackFromScrubber(m, x.S, cause, x.E)
 	text := fmt.Sprintf("M%d ends: %s", m.ID, cause.Text)
@@ -161,7 +162,7 @@ func (x *ScrubberPass) moveToFallback(m *policy.Mitigation, cause reason.Reason)
 		text = fmt.Sprintf("M%d %s", m.ID, next.FallbackText())
 	} else {
 		var end decision.Decision
-		end.EndMitigation(m, policy.EndNothingLeft, cause.Text, x.E)
+		end.EndMitigation(m, record.EndNothingLeft, cause.Text, x.E)
 		UpdateMitigations(&x.D, end.Mitigations)
 		x.applyChange(end.Changes[0])
 	}
@@ -175,14 +176,14 @@ func (x *ScrubberPass) shedOverload(d *inventory.Scrubber) {
 	if x.loads[d.Name] <= d.Capacity {
 		return
 	}
-	why := reason.ScrubberFull.Textf("scrubber %s is overloaded: %s for a capacity of %s", d.Name, policy.RoundMeasured(x.loads[d.Name]), d.Capacity)
+	why := reason.ScrubberFull.Textf("scrubber %s is overloaded: %s for a capacity of %s", d.Name, record.RoundMeasured(x.loads[d.Name]), d.Capacity)
 	st := withOutageRecorded(x.S.ScrubberStatus(d.Name), x.E.At)
 	st.FullUntil = x.E.At.Add(st.HoldDown(d))
 	x.applyChange(&policy.PutScrubberStatus{Status: st})
-	on := slices.DeleteFunc(slices.Collect(x.S.Diversions()), func(m *policy.Mitigation) bool { return !m.DivertedTo(d.Name) })
-	slices.SortStableFunc(on, func(a, b *policy.Mitigation) int { return cmp.Compare(x.rates[a.ID], x.rates[b.ID]) })
+	on := slices.DeleteFunc(slices.Collect(x.S.Diversions()), func(m *record.Mitigation) bool { return !m.DivertedTo(d.Name) })
+	slices.SortStableFunc(on, func(a, b *record.Mitigation) int { return cmp.Compare(x.rates[a.ID], x.rates[b.ID]) })
 	for len(on) > 0 && x.loads[d.Name] > d.Capacity {
-		i := slices.IndexFunc(on, func(m *policy.Mitigation) bool { return x.loads[d.Name]-x.rates[m.ID] <= d.Capacity })
+		i := slices.IndexFunc(on, func(m *record.Mitigation) bool { return x.loads[d.Name]-x.rates[m.ID] <= d.Capacity })
 		if i < 0 {
 			i = len(on) - 1
 		}
@@ -193,10 +194,10 @@ func (x *ScrubberPass) shedOverload(d *inventory.Scrubber) {
 
 // resumeDiversion diverts a mitigation that has fallen back from its scrubber to that scrubber
 // again. If this is impossible for a new reason, it records the reason.
-func (x *ScrubberPass) resumeDiversion(m *policy.Mitigation) {
+func (x *ScrubberPass) resumeDiversion(m *record.Mitigation) {
 	name := m.Diversion.Scrubber
 	refusal := x.S.ScrubberAdmission(name, x.loads[name], x.rates[m.ID], x.E.At)
-	if refusal.Code == "" && m.Origin == policy.FromPolicy {
+	if refusal.Code == "" && m.Origin == record.FromPolicy {
 		refusal = cmp.Or(decision.CheckFreeze(x.S, x.E), CheckOptOut(m, x.S))
 	}
 	if refusal.Code == "" {
@@ -217,7 +218,7 @@ func (x *ScrubberPass) resumeDiversion(m *policy.Mitigation) {
 // hold-down time.
 const outageWindow = time.Hour
 
-func withOutageRecorded(st policy.ScrubberStatus, now time.Time) policy.ScrubberStatus {
+func withOutageRecorded(st record.ScrubberStatus, now time.Time) record.ScrubberStatus {
 	if now.Sub(st.OutageAt) > outageWindow {
 		st.Outages = 0
 	}
@@ -226,23 +227,23 @@ func withOutageRecorded(st policy.ScrubberStatus, now time.Time) policy.Scrubber
 }
 
 // statusAfterCheck returns a scrubber's status after the health check c, which is zero if there is
-// no result. A new leader has policy.CheckFreshness to obtain a result before the health becomes
+// no result. A new leader has record.CheckFreshness to obtain a result before the health becomes
 // unknown.
-func statusAfterCheck(st policy.ScrubberStatus, d *inventory.Scrubber, c policy.ScrubberCheck, leading time.Duration, now time.Time) policy.ScrubberStatus {
+func statusAfterCheck(st record.ScrubberStatus, d *inventory.Scrubber, c record.ScrubberCheck, leading time.Duration, now time.Time) record.ScrubberStatus {
 	health, problem := st.Health, ""
-	switch fresh := now.Sub(c.At) <= policy.CheckFreshness; {
-	case !fresh && leading > policy.CheckFreshness:
-		health, problem = policy.ScrubberUnknown, "no health check result for "+reason.Span(policy.CheckFreshness)
+	switch fresh := now.Sub(c.At) <= record.CheckFreshness; {
+	case !fresh && leading > record.CheckFreshness:
+		health, problem = record.ScrubberUnknown, "no health check result for "+reason.Span(record.CheckFreshness)
 	case !fresh || c.URL != d.HealthCheck.URL || c.Count == 0:
-	case c.Problem != "" && c.Count >= policy.FailedChecks:
-		health, problem = policy.ScrubberDown, c.Problem
+	case c.Problem != "" && c.Count >= record.FailedChecks:
+		health, problem = record.ScrubberDown, c.Problem
 	case c.Problem == "" && c.At.Sub(c.Since) >= st.HoldDown(d) && !c.At.Before(st.Since):
-		health = policy.ScrubberUp
+		health = record.ScrubberUp
 	}
 	if health == st.Health {
 		return st
 	}
-	if st.Health == policy.ScrubberUp && !d.Disabled {
+	if st.Health == record.ScrubberUp && !d.Disabled {
 		st = withOutageRecorded(st, now)
 	}
 	st.Health = health

@@ -15,6 +15,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/draft"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -46,7 +47,7 @@ type StartRequest struct {
 func (*StartRequest) IsRequest() {}
 
 // CustomerSource returns the Source of the mitigations that the customer starts itself.
-func CustomerSource(id inventory.CustomerID) string { return policy.CustomerSourcePrefix + string(id) }
+func CustomerSource(id inventory.CustomerID) string { return record.CustomerSourcePrefix + string(id) }
 
 // CheckCustomerAction returns a refusal unless the action is a discard, a rate limit or a blackhole
 // in the operator's own network.
@@ -131,7 +132,7 @@ func CanaryMatch(matches []flowspec.Match) *flowspec.Match {
 }
 
 // ReplacedID returns the ID of the mitigation that a manual draft replaces, or 0 if there is none.
-func ReplacedID(p *draft.Draft) policy.MitigationID {
+func ReplacedID(p *draft.Draft) record.MitigationID {
 	if len(p.Replaced) == 0 {
 		return 0
 	}
@@ -140,10 +141,10 @@ func ReplacedID(p *draft.Draft) policy.MitigationID {
 
 // DraftFromRequest builds the draft for a manual request, without checking budgets or other active
 // mitigations. old is the mitigation that it replaces, or nil.
-func DraftFromRequest(s *policy.State, r *StartRequest, variants []flowspec.Match, old *policy.Mitigation, e policy.Entry) (*draft.Draft, reason.Reason) {
+func DraftFromRequest(s *policy.State, r *StartRequest, variants []flowspec.Match, old *record.Mitigation, e policy.Entry) (*draft.Draft, reason.Reason) {
 	sg := s.Safeguards()
 	p := &draft.Draft{
-		Origin: policy.FromOperator, Targets: space.Outermost(r.Targets), Variants: variants, Action: r.Action, Vector: r.Vector,
+		Origin: record.FromOperator, Targets: space.Outermost(r.Targets), Variants: variants, Action: r.Action, Vector: r.Vector,
 		Groups: space.SortedSet(r.Groups, strings.Compare), Lifetime: r.Lifetime, Reason: reason.Reason{Code: reason.Started, Text: e.Reason},
 	}
 	if refusal := p.WidenForDiversion(s); refusal.Code != "" {
@@ -173,7 +174,7 @@ func DraftFromRequest(s *policy.State, r *StartRequest, variants []flowspec.Matc
 		return nil, refusal
 	}
 	if old != nil {
-		p.Replaced = []*policy.Mitigation{old}
+		p.Replaced = []*record.Mitigation{old}
 		if draft.RequestsTrafficClass(p.Action) {
 			p.OriginalMatches = draft.KnownAttackMatches(old)
 		}
@@ -280,8 +281,8 @@ func ValidateStart(r *StartRequest) (flowspec.Match, []reason.Violation) {
 // IdenticalTo reports whether m is a manual mitigation with exactly the effect of p. A customer's
 // mitigation never counts as identical to an operator's draft, because the customer could withdraw
 // it.
-func IdenticalTo(p *draft.Draft, m *policy.Mitigation) bool {
-	if m.Origin != policy.FromOperator || m.Precedence() < p.Precedence() || m.Suspended() {
+func IdenticalTo(p *draft.Draft, m *record.Mitigation) bool {
+	if m.Origin != record.FromOperator || m.Precedence() < p.Precedence() || m.Suspended() {
 		return false
 	}
 	sameAction := m.Diversion.Scrubber == p.Action.Scrubber && m.Action == p.Action

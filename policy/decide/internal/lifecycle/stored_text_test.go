@@ -5,9 +5,9 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide/internal/decision"
 	"github.com/tidegate/tidegate/policy/decide/internal/draft"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // TestLegacyTextsKeepTheirWording pins the texts that existing records or other versions contain.
@@ -18,7 +18,7 @@ func TestLegacyTextsKeepTheirWording(t *testing.T) {
 		{decision.ExtensionNotePrefix, "extended by "},
 		{decision.ChangedNotePrefix, "changed: "},
 		{decision.EarlierRunPrefix, "from the run of "},
-		{policy.OmittedSignature, "NOT mitigated: signature "},
+		{record.OmittedSignature, "NOT mitigated: signature "},
 	}
 	for _, tt := range tests {
 		if tt.got != tt.want {

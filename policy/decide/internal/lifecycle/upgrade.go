@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide/internal/selection"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // This file holds the changes that preserve the meaning of stored data when an older cluster is
@@ -24,7 +25,7 @@ import (
 // MarkUncomposed returns the changes that set the field Uncomposed on the mitigations that
 // currently overlap, and the IDs of those mitigations. It returns nil if the cluster already
 // composes overlapping mitigations.
-func MarkUncomposed(s *policy.State) (changes []policy.Change, ids []policy.MitigationID) {
+func MarkUncomposed(s *policy.State) (changes []policy.Change, ids []record.MitigationID) {
 	if s.Level() >= policy.LevelDefence {
 		return nil, nil
 	}
@@ -33,7 +34,7 @@ func MarkUncomposed(s *policy.State) (changes []policy.Change, ids []policy.Miti
 		if step == nil {
 			continue
 		}
-		isOther := func(id policy.MitigationID) bool { return id != m.ID }
+		isOther := func(id record.MitigationID) bool { return id != m.ID }
 		if !slices.ContainsFunc(s.Overlapping(step.Cut.Pieces), isOther) {
 			continue
 		}
@@ -47,7 +48,7 @@ func MarkUncomposed(s *policy.State) (changes []policy.Change, ids []policy.Miti
 
 // BothUncomposed reports whether the mitigations of both claims started before the cluster began to
 // compose overlapping rules, and therefore keep their original rule order.
-func BothUncomposed(o policy.Claim, other policy.Claim) bool {
+func BothUncomposed(o record.Claim, other record.Claim) bool {
 	return o.Mitigation.Uncomposed && other.Mitigation.Uncomposed
 }
 
@@ -71,7 +72,7 @@ func MarkLegacyConfidence(s *policy.State) (marks []policy.Change) {
 
 // AnnouncedFlowSpecStep returns the FlowSpec step of m. It returns nil if m is nil, is not
 // announced or has no such step.
-func AnnouncedFlowSpecStep(m *policy.Mitigation) *policy.Mitigation {
+func AnnouncedFlowSpecStep(m *record.Mitigation) *record.Mitigation {
 	if m == nil || !m.Announced() {
 		return nil
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/draft"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -30,7 +31,7 @@ const (
 
 // FullCircuit describes the transit circuits to one upstream while they are saturated.
 type FullCircuit struct {
-	policy.LinkLoad
+	record.LinkLoad
 	Provider *inventory.Upstream
 	// remainingRate is Rate minus the attacks that a recent escalation or offload is expected to
 	// remove.
@@ -46,12 +47,12 @@ type FullCircuit struct {
 // fullCircuits returns the saturated circuits, keyed by upstream name. If several sources measure
 // an upstream, the highest load counts, because each may miss some traffic. attackRate is an upper
 // bound on the total rate of all attacks, or 0 if unknown.
-func fullCircuits(s *policy.State, loads []policy.LinkLoad, attackRate flowspec.BytesPerSecond, now time.Time) map[string]*FullCircuit {
+func fullCircuits(s *policy.State, loads []record.LinkLoad, attackRate flowspec.BytesPerSecond, now time.Time) map[string]*FullCircuit {
 	full := map[string]*FullCircuit{}
 	for _, l := range loads {
 		was := full[l.Upstream]
 		u, _ := s.Upstream(l.Upstream)
-		if now.Sub(l.At) > policy.LoadFreshness || !s.Fills(l) {
+		if now.Sub(l.At) > record.LoadFreshness || !s.Fills(l) {
 			continue
 		}
 		hasHigherLoad := was != nil && was.Rate >= l.Rate
@@ -62,9 +63,9 @@ func fullCircuits(s *policy.State, loads []policy.LinkLoad, attackRate flowspec.
 			continue
 		}
 		link := &FullCircuit{LinkLoad: l, Provider: u, remainingRate: l.Rate - expectedRelief(s, l), unrelieved: s.Unrelieved(l)}
-		if 0 < attackRate && attackRate < MinAttackShare*l.Rate && l.Rate-attackRate >= policy.FullShare*u.Capacity {
+		if 0 < attackRate && attackRate < MinAttackShare*l.Rate && l.Rate-attackRate >= record.FullShare*u.Capacity {
 			link.ordinaryTraffic = reason.LinkNotFull.Textf("at %s the attacks were at most %s of the %s that arrived from %s: without them the circuit would have stayed full; "+
-				"start a manual mitigation if it helps", now.UTC().Format(time.RFC3339), policy.RoundMeasured(attackRate), policy.RoundMeasured(l.Rate), l.Upstream)
+				"start a manual mitigation if it helps", now.UTC().Format(time.RFC3339), record.RoundMeasured(attackRate), record.RoundMeasured(l.Rate), l.Upstream)
 		}
 		full[l.Upstream] = link
 	}
@@ -73,25 +74,25 @@ func fullCircuits(s *policy.State, loads []policy.LinkLoad, attackRate flowspec.
 
 // LoadSourceQuarantined reports whether the detector that measured the load is quarantined, in
 // which case the load is ignored.
-func LoadSourceQuarantined(s *policy.State, l policy.LinkLoad, now time.Time) bool {
+func LoadSourceQuarantined(s *policy.State, l record.LinkLoad, now time.Time) bool {
 	_, quarantined := s.Quarantined(strings.TrimPrefix(l.Source, "detector/"), now)
 	return quarantined
 }
 
 // circuitsWithoutBlackhole returns the circuits whose upstream has not yet been asked to discard all of
 // the traffic that m blackholes.
-func circuitsWithoutBlackhole(s *policy.State, circuits []*FullCircuit, m *policy.Mitigation) []*FullCircuit {
+func circuitsWithoutBlackhole(s *policy.State, circuits []*FullCircuit, m *record.Mitigation) []*FullCircuit {
 	return slices.DeleteFunc(slices.Clone(circuits), func(l *FullCircuit) bool {
 		return !slices.ContainsFunc(m.Rules, func(rule flowspec.Rule) bool {
 			at, _ := rule.Match.Destination()
-			return !slices.ContainsFunc(s.Claims(wanted.UpstreamKey(at)), func(o policy.Claim) bool { return o.Mitigation.AsksAllOf(m, l.Upstream) })
+			return !slices.ContainsFunc(s.Claims(wanted.UpstreamKey(at)), func(o record.Claim) bool { return o.Mitigation.AsksAllOf(m, l.Upstream) })
 		})
 	})
 }
 
 // FullUpstreams returns the sorted names of the upstreams whose circuits are saturated in the given
 // measurements. Escalation steps may automatically request blackholing from these upstreams.
-func FullUpstreams(s *policy.State, loads []policy.LinkLoad, now time.Time) []string {
+func FullUpstreams(s *policy.State, loads []record.LinkLoad, now time.Time) []string {
 	return withoutRPKIOrigin(s, slices.Sorted(maps.Keys(fullCircuits(s, loads, 0, now))))
 }
 
@@ -105,18 +106,18 @@ func withoutRPKIOrigin(s *policy.State, upstreams []string) []string {
 
 // nextStepUpstreams returns the providers in the next escalation step of m that can still be used.
 // A full circuit to an unusable provider does not justify blackholing at the others.
-func nextStepUpstreams(m *policy.Mitigation, s *policy.State) []string {
+func nextStepUpstreams(m *record.Mitigation, s *policy.State) []string {
 	if len(m.NextAsks()) == 0 {
 		return nil
 	}
 	if m.DivertsNext() {
 		return s.AwaitedCircuits(m)
 	}
-	return policy.ProvidersOf(draft.WithUsableUpstreams(m, s, m.Ladder[m.NextStepIndex()].Action))
+	return record.ProvidersOf(draft.WithUsableUpstreams(m, s, m.Ladder[m.NextStepIndex()].Action))
 }
 
 // LargestFirst compares attack reports by descending rate, and then by mitigation ID.
-func LargestFirst(a, b policy.AttackReport) int {
+func LargestFirst(a, b record.AttackReport) int {
 	return cmp.Or(cmp.Compare(b.Rate, a.Rate), cmp.Compare(a.ID, b.ID))
 }
 
@@ -132,7 +133,7 @@ func circuitsStillFull(circuits map[string]*FullCircuit, upstreams []string, add
 			refusal = l.ordinaryTraffic
 		case addsAddress && l.unrelieved.Code != "":
 			refusal = l.unrelieved
-		case l.remainingRate >= policy.FullShare*l.Provider.Capacity:
+		case l.remainingRate >= record.FullShare*l.Provider.Capacity:
 			out = append(out, l)
 		}
 	}
@@ -142,7 +143,7 @@ func circuitsStillFull(circuits map[string]*FullCircuit, upstreams []string, add
 // circuitsToRelieve returns the full circuits that justify the next upstream step of m, or a
 // refusal. It omits circuits whose provider has only just received the FlowSpec rules of m. Traffic
 // that may be legitimate is blackholed only by a step that requires approval.
-func circuitsToRelieve(circuits map[string]*FullCircuit, upstreams []string, m *policy.Mitigation, r policy.AttackReport, now time.Time) ([]*FullCircuit, reason.Reason) {
+func circuitsToRelieve(circuits map[string]*FullCircuit, upstreams []string, m *record.Mitigation, r record.AttackReport, now time.Time) ([]*FullCircuit, reason.Reason) {
 	full, refusal := circuitsStillFull(circuits, upstreams, m.Ladder[m.NextStepIndex()].Action.GivesUp() && !inUpstreamProbe(m, now))
 	full = slices.DeleteFunc(full, func(l *FullCircuit) bool { return OffloadStillSettling(m, l.LinkLoad) })
 	automatic := m.Ladder[m.NextStepIndex()].Mode != inventory.ModeApprove
@@ -166,12 +167,12 @@ func subtractAttack(circuits []*FullCircuit, attack flowspec.BytesPerSecond) {
 
 // String describes the circuit's load and the source of the measurement.
 func (l *FullCircuit) String() string {
-	return fmt.Sprintf("%s of %s (%.0f %%) arrive from %s, as measured by %s", policy.RoundMeasured(l.Rate), l.Provider.Capacity, 100*l.Rate/l.Provider.Capacity, l.Upstream, l.Source)
+	return fmt.Sprintf("%s of %s (%.0f %%) arrive from %s, as measured by %s", record.RoundMeasured(l.Rate), l.Provider.Capacity, 100*l.Rate/l.Provider.Capacity, l.Upstream, l.Source)
 }
 
 // upstreamRequestText explains why m requests blackholing from upstreams, which traffic is
 // discarded, and who benefits.
-func upstreamRequestText(m *policy.Mitigation, s *policy.State, full []*FullCircuit) string {
+func upstreamRequestText(m *record.Mitigation, s *policy.State, full []*FullCircuit) string {
 	saved := fmt.Sprintf("the other addresses of customer %s", m.Customer)
 	if n := s.CustomerCount() - 1; n > 0 {
 		saved = "up to " + format.Plural(n, "other customer")
@@ -188,7 +189,7 @@ func upstreamRequestText(m *policy.Mitigation, s *policy.State, full []*FullCirc
 
 // circuitWaitReason returns a reason stating that the next escalation step of m waits for a full
 // circuit. It returns the zero Reason if that step involves no upstream.
-func circuitWaitReason(m *policy.Mitigation, s *policy.State) reason.Reason {
+func circuitWaitReason(m *record.Mitigation, s *policy.State) reason.Reason {
 	var full []string
 	for _, name := range nextStepUpstreams(m, s) {
 		switch u, ok := s.Upstream(name); {
@@ -199,7 +200,7 @@ func circuitWaitReason(m *policy.Mitigation, s *policy.State) reason.Reason {
 		case u.Capacity <= 0:
 			full = append(full, fmt.Sprintf("never for %s, whose document states no capacity", name))
 		default:
-			full = append(full, fmt.Sprintf("%s or more from %s", policy.RoundMeasured(policy.FullShare*u.Capacity), name))
+			full = append(full, fmt.Sprintf("%s or more from %s", record.RoundMeasured(record.FullShare*u.Capacity), name))
 		}
 	}
 	if len(full) == 0 {
@@ -211,9 +212,9 @@ func circuitWaitReason(m *policy.Mitigation, s *policy.State) reason.Reason {
 
 // DraftDiversionStep returns the draft of the manual mitigation that carries out the escalation step
 // of m with the given index. It refuses the step if the targets are already diverted.
-func DraftDiversionStep(m *policy.Mitigation, s *policy.State, step int, e policy.Entry) (*draft.Draft, reason.Reason) {
+func DraftDiversionStep(m *record.Mitigation, s *policy.State, step int, e policy.Entry) (*draft.Draft, reason.Reason) {
 	request := &StartRequest{Targets: m.Targets, Action: m.Ladder[step].Action}
-	p, refusal := DraftFromRequest(s, request, policy.MatchAll(space.FamilyOf(m.Targets[0])), nil, e)
+	p, refusal := DraftFromRequest(s, request, record.MatchAll(space.FamilyOf(m.Targets[0])), nil, e)
 	if refusal.Code != "" {
 		return nil, refusal
 	}
@@ -231,7 +232,7 @@ func DraftDiversionStep(m *policy.Mitigation, s *policy.State, step int, e polic
 
 // requestDiversion returns a copy of m that asks for approval of the escalation step with the given
 // index, or nil and the refusal. The argument full lists the circuits that justify the diversion.
-func requestDiversion(m *policy.Mitigation, s *policy.State, step int, full []*FullCircuit, e policy.Entry) (*policy.Mitigation, reason.Reason) {
+func requestDiversion(m *record.Mitigation, s *policy.State, step int, full []*FullCircuit, e policy.Entry) (*record.Mitigation, reason.Reason) {
 	action := m.Ladder[step].Action
 	p, refusal := DraftDiversionStep(m, s, step, e)
 	if refusal.Code == "" && m.Awaits.Kind != "" { // A mitigation has one approval request at a time.
@@ -241,26 +242,26 @@ func requestDiversion(m *policy.Mitigation, s *policy.State, step int, full []*F
 		return nil, refusal.Code.Textf("step %d (%s): %s", step+1, action, refusal.Text)
 	}
 	reasons := []string{fmt.Sprintf("policy %s asks to divert all traffic to %s through %s for %s", m.Policy, space.List(p.Targets), action.Upstreams, reason.Span(p.Lifetime))}
-	reasons = append(reasons, policy.DiversionROACaution)
+	reasons = append(reasons, record.DiversionROACaution)
 	for _, circuit := range full {
 		reasons = append(reasons, circuit.String())
 	}
 	cp := *m
 	cp.Blocked = reason.Reason{}
-	RequestApproval(&cp, policy.PendingApproval{Kind: policy.AskStep, Step: step, Why: inventory.Needed(reasons)}, s.Safeguards(), e)
+	RequestApproval(&cp, record.PendingApproval{Kind: record.AskStep, Step: step, Why: inventory.Needed(reasons)}, s.Safeguards(), e)
 	return &cp, reason.Reason{}
 }
 
 // OffloadStillSettling reports whether the load was measured too soon after m was offloaded to its
 // upstream to show the effect.
-func OffloadStillSettling(m *policy.Mitigation, l policy.LinkLoad) bool {
+func OffloadStillSettling(m *record.Mitigation, l record.LinkLoad) bool {
 	o, ok := m.OffloadTo(l.Upstream)
-	return ok && !o.Lifted && l.At.Add(-l.Over).Before(o.Since.Add(policy.OffloadSettles))
+	return ok && !o.Lifted && l.At.Add(-l.Over).Before(o.Since.Add(record.OffloadSettles))
 }
 
 // expectedRelief returns the rate that recently offloaded rules are still expected to remove from
 // the load.
-func expectedRelief(s *policy.State, l policy.LinkLoad) (relief flowspec.BytesPerSecond) {
+func expectedRelief(s *policy.State, l record.LinkLoad) (relief flowspec.BytesPerSecond) {
 	for m := range s.Offloaded() {
 		if OffloadStillSettling(m, l) {
 			o, _ := m.OffloadTo(l.Upstream)

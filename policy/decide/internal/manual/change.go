@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/decision"
 	"github.com/tidegate/tidegate/policy/decide/internal/lifecycle"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -21,7 +22,7 @@ import (
 // routers receive the new rules before the old ones are withdrawn. Fields that are not set keep
 // their current values.
 type ChangeRequest struct {
-	ID      policy.MitigationID
+	ID      record.MitigationID
 	Targets []netip.Prefix
 	Vector  attack.Vector // as in StartRequest
 	// Match, if not nil, is the new match. A match without components selects every packet to the
@@ -44,7 +45,7 @@ func DecideChange(s *policy.State, r *ChangeRequest, e policy.Entry) decision.De
 	switch {
 	case m == nil:
 		return refusal
-	case m.Phase == policy.Pending:
+	case m.Phase == record.Pending:
 		return refusePending(m)
 	}
 	if r.changesOnlyLifetime() && r.Lifetime != 0 {
@@ -67,7 +68,7 @@ func DecideChange(s *policy.State, r *ChangeRequest, e policy.Entry) decision.De
 		vs = append(vs, reason.Violation{
 			Field: "action", Problem: "the request changes nothing", Fix: "name another action, match, target or lifetime",
 		})
-	case m.Origin == policy.FromPolicy && !space.Covered(m.Targets, start.Targets):
+	case m.Origin == record.FromPolicy && !space.Covered(m.Targets, start.Targets):
 		vs = append(vs, reason.Violation{
 			Field: "targets", Problem: fmt.Sprintf("M%d also mitigates reported attacks on %s, which would be left unmitigated",
 				m.ID, space.List(space.Subtract(m.Targets, start.Targets))),
@@ -91,9 +92,9 @@ func DecideChange(s *policy.State, r *ChangeRequest, e policy.Entry) decision.De
 	}
 	if lifecycle.IdenticalTo(p, m) && r.Lifetime == 0 {
 		return decision.Decision{
-			Verdict: policy.Verdict{Kind: policy.Merged, Mitigation: m.ID, Reason: reason.AlreadyActive.Textf(
+			Verdict: record.Verdict{Kind: record.Merged, Mitigation: m.ID, Reason: reason.AlreadyActive.Textf(
 				"M%d already does exactly this: nothing to change", m.ID)},
-			Mitigations: []*policy.Mitigation{m},
+			Mitigations: []*record.Mitigation{m},
 		}
 	}
 	p.AtOnce = r.AtOnce
@@ -104,24 +105,24 @@ func DecideChange(s *policy.State, r *ChangeRequest, e policy.Entry) decision.De
 		return lifecycle.PromoteToAllRouters(trial, s, r.AtOnce, e)
 	case lifecycle.IdenticalTo(p, trial):
 		return decision.Decision{
-			Verdict: policy.Verdict{Kind: policy.Merged, Mitigation: trial.ID, Reason: reason.AlreadyActive.Textf(
+			Verdict: record.Verdict{Kind: record.Merged, Mitigation: trial.ID, Reason: reason.AlreadyActive.Textf(
 				"M%d already does exactly this, and replaces M%d when the canary %s has accepted it, or at once with --at-once",
 				trial.ID, m.ID, trial.Canary.Router)},
-			Mitigations: []*policy.Mitigation{trial},
+			Mitigations: []*record.Mitigation{trial},
 		}
 	}
 	d := startUnlessPending(p, s, r.BreakGlass, e)
-	if trial != nil && d.Verdict.Kind == policy.Mitigated {
-		d.EndMitigation(trial, policy.EndSuperseded, fmt.Sprintf("%sM%d was changed again", decision.ChangedNotePrefix, m.ID), e)
+	if trial != nil && d.Verdict.Kind == record.Mitigated {
+		d.EndMitigation(trial, record.EndSuperseded, fmt.Sprintf("%sM%d was changed again", decision.ChangedNotePrefix, m.ID), e)
 	}
 	return d
 }
 
 // RemainingLifetime returns the default lifetime of a mitigation that replaces m: the time until m
 // expires, and at least the full lifetime of m if it belongs to a policy.
-func RemainingLifetime(m *policy.Mitigation, e policy.Entry) time.Duration {
+func RemainingLifetime(m *record.Mitigation, e policy.Entry) time.Duration {
 	left := m.Expires.Sub(e.At)
-	if m.Origin == policy.FromPolicy {
+	if m.Origin == record.FromPolicy {
 		// Reports renew a policy's mitigation, but will not renew its manual replacement.
 		left = max(left, m.Lifetime)
 	}
@@ -129,7 +130,7 @@ func RemainingLifetime(m *policy.Mitigation, e policy.Entry) time.Duration {
 }
 
 // replacementOnTrial returns the mitigation that is on canary trial to replace m, or nil.
-func replacementOnTrial(s *policy.State, m *policy.Mitigation) *policy.Mitigation {
+func replacementOnTrial(s *policy.State, m *record.Mitigation) *record.Mitigation {
 	for trial := range s.Canaries() {
 		if trial.Replaces == m.ID {
 			return trial
@@ -144,7 +145,7 @@ func (r *ChangeRequest) changesOnlyLifetime() bool {
 
 // targets returns the targets of the mitigation that replaces m. Those of a diversion default to the
 // addresses that it was started for, so that another action does not hit the whole diverted prefix.
-func (r *ChangeRequest) targets(m *policy.Mitigation) []netip.Prefix {
+func (r *ChangeRequest) targets(m *record.Mitigation) []netip.Prefix {
 	if len(r.Targets) > 0 {
 		return r.Targets
 	}
@@ -156,7 +157,7 @@ func (r *ChangeRequest) targets(m *policy.Mitigation) []netip.Prefix {
 
 // startRequest returns the StartRequest that describes m after the change. ownMatch is true if that
 // request determines the matches, and false if those of m are kept.
-func (r *ChangeRequest) startRequest(m *policy.Mitigation) (out lifecycle.StartRequest, ownMatch bool) {
+func (r *ChangeRequest) startRequest(m *record.Mitigation) (out lifecycle.StartRequest, ownMatch bool) {
 	out = lifecycle.StartRequest{Targets: r.targets(m), Vector: r.Vector, Action: r.Action, Lifetime: r.Lifetime, Groups: m.Groups, BreakGlass: r.BreakGlass, AtOnce: r.AtOnce}
 	if r.Match != nil {
 		out.Match = *r.Match
@@ -175,7 +176,7 @@ func (r *ChangeRequest) startRequest(m *policy.Mitigation) (out lifecycle.StartR
 
 // lostRouterNotes returns a warning that names the routers which receive the rules of the old
 // mitigation but not those of its replacement m. It returns nil if there are none.
-func lostRouterNotes(s *policy.State, old, m *policy.Mitigation) []string {
+func lostRouterNotes(s *policy.State, old, m *record.Mitigation) []string {
 	recipients := lifecycle.RecipientRouters(s, m)
 	var had []string
 	for step := range old.InForce {

@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/lifecycle"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -76,7 +77,7 @@ func checkCustomerStart(customer *inventory.Customer, s *policy.State, r *lifecy
 // checkCustomerWithdrawOrExtend returns a refusal if the customer may not withdraw the mitigation
 // or, if extend is true, may not extend it. Another customer's mitigation is reported as
 // nonexistent.
-func checkCustomerWithdrawOrExtend(customer *inventory.Customer, s *policy.State, id policy.MitigationID, extend bool) reason.Reason {
+func checkCustomerWithdrawOrExtend(customer *inventory.Customer, s *policy.State, id record.MitigationID, extend bool) reason.Reason {
 	m, ok := s.Mitigation(id)
 	switch {
 	case !ok || m.Customer != customer.ID:
@@ -85,7 +86,7 @@ func checkCustomerWithdrawOrExtend(customer *inventory.Customer, s *policy.State
 		return customer.May(inventory.SelfStart, "extend mitigations")
 	case m.Source == lifecycle.CustomerSource(customer.ID):
 		return reason.Reason{} // A customer may always withdraw its own mitigation.
-	case m.Origin == policy.FromPolicy && !extend:
+	case m.Origin == record.FromPolicy && !extend:
 		return customer.May(inventory.SelfWithdraw, "withdraw automatic mitigations")
 	}
 	return reason.SelfService.Textf("M%d was not started by customer %s: ask the operator to extend or withdraw it", id, customer.ID)
@@ -94,7 +95,7 @@ func checkCustomerWithdrawOrExtend(customer *inventory.Customer, s *policy.State
 // checkCustomerStartRate returns a refusal if the draft comes from a customer that has started too
 // many mitigations in the last minute.
 func checkCustomerStartRate(p *draft.Draft, s *policy.State, e policy.Entry) reason.Reason {
-	if !policy.IsCustomerSource(p.Source) {
+	if !record.IsCustomerSource(p.Source) {
 		return reason.Reason{}
 	}
 	limit := s.Safeguards().MaxStartsPerMinutePerSource

@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/lifecycle"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -39,7 +40,7 @@ type AddExceptionRequest struct {
 	Until time.Time `level:"6"`
 	// Lifetime is the duration counted from the start. It is an alternative to the field Until.
 	Lifetime time.Duration          `level:"6"`
-	Bounds   policy.ExceptionBounds `level:"6"`
+	Bounds   record.ExceptionBounds `level:"6"`
 }
 
 // IsRequest marks the type as a request.
@@ -52,8 +53,8 @@ func DecideAddException(s *policy.State, r *AddExceptionRequest, e policy.Entry)
 	if len(vs) > 0 {
 		return decision.RefuseMalformed(vs)
 	}
-	x := policy.Exception{
-		Withdrawal: policy.Withdrawal{Vector: r.Vector, Targets: space.Fewest(r.Targets), Matches: checkExceptionMatches(&vs, r)},
+	x := record.Exception{
+		Withdrawal: record.Withdrawal{Vector: r.Vector, Targets: space.Fewest(r.Targets), Matches: checkExceptionMatches(&vs, r)},
 		Customer:   checkSoleOwner(&vs, s, r.Targets),
 		By:         e.By,
 		Reason:     e.Reason,
@@ -66,16 +67,16 @@ func DecideAddException(s *policy.State, r *AddExceptionRequest, e policy.Entry)
 	}
 	why := reason.Excepted.Textf("exception %s is stored: this traffic to %s counts as legitimate from %s until %s",
 		x.ID(), space.List(x.Withdrawal.Targets), x.From.Format(time.RFC3339), x.Until.Format(time.RFC3339))
-	var running []policy.MitigationID
+	var running []record.MitigationID
 	for m := range s.ActiveOf(x.Customer) {
 		if lifecycle.WithdrawalOverlaps(&x.Withdrawal, m.Targets) {
 			running = append(running, m.ID)
 		}
 	}
 	if len(running) > 0 {
-		why.Text += "; it does not withdraw " + policy.MitigationList(running)
+		why.Text += "; it does not withdraw " + record.MitigationList(running)
 	}
-	return lifecycle.WithStoredException(decision.Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: why}}, s, x, e)
+	return lifecycle.WithStoredException(decision.Decision{Verdict: record.Verdict{Kind: record.Merged, Reason: why}}, s, x, e)
 }
 
 // nextExceptionNumber returns a number above the log index and all stored exception numbers, so
@@ -152,7 +153,7 @@ func checkExceptionPeriod(vs *decision.Violations, r *AddExceptionRequest, now t
 // withException adds to d, the decision that withdraws m, an exception that declares the traffic of
 // m legitimate, and returns the result. It returns a refusal if the duration is invalid or m
 // matches every packet.
-func withException(d decision.Decision, s *policy.State, m *policy.Mitigation, r *WithdrawRequest, e policy.Entry) decision.Decision {
+func withException(d decision.Decision, s *policy.State, m *record.Mitigation, r *WithdrawRequest, e policy.Entry) decision.Decision {
 	lifetime := r.LegitimateFor
 	if lifetime < 0 || lifetime > lifecycle.MaxExceptionLifetime {
 		var vs decision.Violations
@@ -164,7 +165,7 @@ func withException(d decision.Decision, s *policy.State, m *policy.Mitigation, r
 			"withdraw it without --legitimate",
 			m.ID, space.List(m.Targets))
 	}
-	x := policy.Exception{Withdrawal: lifecycle.NewWithdrawalRecord(m), Customer: m.Customer, Until: e.At.Add(lifetime), By: e.By, Reason: e.Reason, Bounds: r.Bounds}
+	x := record.Exception{Withdrawal: lifecycle.NewWithdrawalRecord(m), Customer: m.Customer, Until: e.At.Add(lifetime), By: e.By, Reason: e.Reason, Bounds: r.Bounds}
 	d.Verdict.Reason.Text += "; its traffic counts as legitimate until " + x.Until.UTC().Format(time.RFC3339)
 	return lifecycle.WithStoredException(d, s, x, e)
 }

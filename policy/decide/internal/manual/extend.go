@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/lifecycle"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // DecideExtend sets the remaining lifetime of a mitigation. That duration also becomes the field
@@ -39,7 +40,7 @@ func DecideExtend(s *policy.State, r *ExtendRequest, e policy.Entry) decision.De
 	if reason := lifecycle.CheckMaxLifetime(lifetime, s.Safeguards(), StartedByOperator(m)); reason.Code != "" {
 		return decision.Refuse(reason)
 	}
-	if m.Phase == policy.Pending {
+	if m.Phase == record.Pending {
 		return refusePending(m)
 	}
 	var notes []string
@@ -64,14 +65,14 @@ func DecideExtend(s *policy.State, r *ExtendRequest, e policy.Entry) decision.De
 	cp.Notes = withExtensionNote(m.Notes, lifetime, e)
 	lifecycle.AddNotes(&cp, notes...)
 	quiet := lifecycle.AdjustHoldDown(&cp, m.Expires, e)
-	cp.AddEvent(policy.Event{At: e.At, What: policy.EventExtended, By: e.By, Code: reason.Extended, Text: strings.TrimSuffix(fmt.Sprintf("to end in %s: %s", reason.Span(lifetime.Round(time.Second)), e.Reason), ": ")})
+	cp.AddEvent(record.Event{At: e.At, What: record.EventExtended, By: e.By, Code: reason.Extended, Text: strings.TrimSuffix(fmt.Sprintf("to end in %s: %s", reason.Span(lifetime.Round(time.Second)), e.Reason), ": ")})
 	text := fmt.Sprintf("M%d now ends in %s, at %s%s", m.ID, reason.Span(lifetime.Round(time.Second)), cp.Expires.UTC().Format(time.RFC3339), quiet)
 	if sooner := m.Expires.Sub(cp.Expires); sooner > 0 {
 		text += fmt.Sprintf("; that is %s sooner than before", reason.Span(sooner.Truncate(time.Second)))
 	}
 	return decision.Decision{
-		Verdict:     policy.Verdict{Kind: policy.Mitigated, Mitigation: m.ID, Reason: reason.Reason{Code: reason.Extended, Text: text}},
-		Mitigations: []*policy.Mitigation{&cp},
+		Verdict:     record.Verdict{Kind: record.Mitigated, Mitigation: m.ID, Reason: reason.Reason{Code: reason.Extended, Text: text}},
+		Mitigations: []*record.Mitigation{&cp},
 		Changes:     []policy.Change{&policy.PutMitigation{Mitigation: &cp}},
 	}
 }
@@ -79,7 +80,7 @@ func DecideExtend(s *policy.State, r *ExtendRequest, e policy.Entry) decision.De
 // EvaluateExtension evaluates m as if it were started now, to run until the given time. It returns
 // notes for the mitigation, a refusal if m would not be permitted, and the reason why approval is
 // needed, if it is.
-func EvaluateExtension(m *policy.Mitigation, s *policy.State, until time.Time) (notes []string, refused, need reason.Reason) {
+func EvaluateExtension(m *record.Mitigation, s *policy.State, until time.Time) (notes []string, refused, need reason.Reason) {
 	p, found, refused := lifecycle.ReevaluateMitigation(m, s, m, true, m.Action)
 	if refused.Code != "" {
 		return nil, refused, reason.Reason{}
@@ -120,7 +121,7 @@ func withExtensionNote(notes []string, d time.Duration, e policy.Entry) []string
 }
 
 // refusePending refuses an operation that is possible only after m has been approved.
-func refusePending(m *policy.Mitigation) decision.Decision {
+func refusePending(m *record.Mitigation) decision.Decision {
 	d := decision.Refusef(reason.MitigationPending, "M%d is not active yet: it awaits approval until %s; withdraw it, or have it approved first", m.ID,
 		m.Awaits.Until.UTC().Format(time.RFC3339))
 	d.Verdict.Mitigation = m.ID
@@ -129,16 +130,16 @@ func refusePending(m *policy.Mitigation) decision.Decision {
 
 // requestExtensionApproval returns the decision that requests approval for a longer lifetime of m.
 // It refuses if m already has an approval request of another kind.
-func requestExtensionApproval(m *policy.Mitigation, lifetime time.Duration, need reason.Reason, sg *inventory.Safeguards, e policy.Entry) decision.Decision {
-	if m.Awaits.Kind != "" && m.Awaits.Kind != policy.AskExtend {
+func requestExtensionApproval(m *record.Mitigation, lifetime time.Duration, need reason.Reason, sg *inventory.Safeguards, e policy.Entry) decision.Decision {
+	if m.Awaits.Kind != "" && m.Awaits.Kind != record.AskExtend {
 		return decision.Refusef(reason.MitigationPending, "another request for M%d (%s) awaits approval: have it approved or rejected first",
 			m.ID, m.Asked())
 	}
-	if m.Awaits.Kind == policy.AskExtend && m.Awaits.Lifetime == lifetime {
+	if m.Awaits.Kind == record.AskExtend && m.Awaits.Lifetime == lifetime {
 		return lifecycle.PendingDecision(m, fmt.Sprintf("%s for M%d already awaits approval", m.Asked(), m.ID))
 	}
 	cp := *m
-	lifecycle.RequestApproval(&cp, policy.PendingApproval{Kind: policy.AskExtend, Lifetime: lifetime, Why: need}, sg, e)
+	lifecycle.RequestApproval(&cp, record.PendingApproval{Kind: record.AskExtend, Lifetime: lifetime, Why: need}, sg, e)
 	d := lifecycle.PendingDecision(&cp, fmt.Sprintf("%s for M%d awaits approval: %s", cp.Asked(), m.ID, need.Text))
 	d.Changes = []policy.Change{&policy.PutMitigation{Mitigation: &cp}}
 	return d
@@ -146,12 +147,12 @@ func requestExtensionApproval(m *policy.Mitigation, lifetime time.Duration, need
 
 // unendedMitigation returns the mitigation with the given ID if it exists and has not ended, and
 // otherwise nil and the refusal. The mitigation may be pending.
-func unendedMitigation(s *policy.State, id policy.MitigationID) (*policy.Mitigation, decision.Decision) {
+func unendedMitigation(s *policy.State, id record.MitigationID) (*record.Mitigation, decision.Decision) {
 	m, ok := s.Mitigation(id)
 	switch {
 	case !ok:
 		return nil, decision.Refusef(reason.UnknownMitigation, "there is no mitigation M%d", id)
-	case m.Phase == policy.Over:
+	case m.Phase == record.Over:
 		d := decision.Refusef(reason.MitigationOver, "M%d ended at %s (%s)", id, m.EndedAt.UTC().Format(time.RFC3339), m.End)
 		d.Verdict.Mitigation = id
 		return nil, d
@@ -161,12 +162,12 @@ func unendedMitigation(s *policy.State, id policy.MitigationID) (*policy.Mitigat
 
 // StartedByOperator reports whether m is a manual mitigation that an operator, not a customer,
 // started.
-func StartedByOperator(m *policy.Mitigation) bool { return m.Precedence() == policy.FromOperator }
+func StartedByOperator(m *record.Mitigation) bool { return m.Precedence() == record.FromOperator }
 
 // ExtendRequest changes the remaining lifetime of an active mitigation. Exactly one of the fields
 // Lifetime and By must be set.
 type ExtendRequest struct {
-	ID       policy.MitigationID
+	ID       record.MitigationID
 	Lifetime time.Duration // new lifetime, counted from now
 	By       time.Duration `level:"3"` // time added to the current expiry
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/draft"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -44,7 +45,7 @@ type FinishQualificationRequest struct {
 	Router      string               `level:"6"`
 	Run         string               `level:"6"`
 	InstallTime time.Duration        `level:"6"`
-	Checks      []policy.CheckResult `level:"6"`
+	Checks      []record.CheckResult `level:"6"`
 }
 
 // IsRequest marks the type as a request.
@@ -80,12 +81,12 @@ func DecideTestRules(s *policy.State, r *TestRulesRequest, e policy.Entry) decis
 	if entries > 0 && policy.EntriesOfRules(s.Profile(router), r.Rules) > entries {
 		return decision.Refusef(reason.RouterEntries, "the test rules need more than the %d table entries that router %s may hold", entries, router.Name)
 	}
-	run := policy.QualificationRun{
+	run := record.QualificationRun{
 		ID:      r.Run,
 		Router:  router.Name,
 		By:      e.By,
 		Rules:   slices.Clone(r.Rules),
-		Expires: e.At.Add(min(policy.TestRuleLifetime, s.Safeguards().MaxLifetime)),
+		Expires: e.At.Add(min(record.TestRuleLifetime, s.Safeguards().MaxLifetime)),
 		Changed: s.Index(),
 	}
 	if running, ok := s.QualificationRun(e.At); ok && !changesRuleAction(running.Rules, run.Rules) {
@@ -93,7 +94,7 @@ func DecideTestRules(s *policy.State, r *TestRulesRequest, e policy.Entry) decis
 		run.Changed = running.Changed
 	}
 	why := reason.Started.Textf("router %s has %s until %s", router.Name, format.Plural(len(run.Rules), "test rule"), run.Expires.UTC().Format(time.RFC3339))
-	return decision.Decision{Verdict: policy.Verdict{Kind: policy.Merged, Reason: why}, Changes: []policy.Change{&policy.PutQualificationRun{Run: run}}}
+	return decision.Decision{Verdict: record.Verdict{Kind: record.Merged, Reason: why}, Changes: []policy.Change{&policy.PutQualificationRun{Run: run}}}
 }
 
 // changesRuleAction reports whether a match occurs in both lists with different actions.
@@ -179,7 +180,7 @@ func checkTestRule(s *policy.State, router *inventory.Router, rule flowspec.Rule
 	if !ok {
 		return reason.CannotQualify.Textf("%q: a test rule must have exactly one action: discard, rate limit or mark", rule)
 	}
-	p := &draft.Draft{Origin: policy.FromOperator, Targets: []netip.Prefix{dst}, Variants: []flowspec.Match{draft.WithoutDestination(rule.Match)}, Action: action}
+	p := &draft.Draft{Origin: record.FromOperator, Targets: []netip.Prefix{dst}, Variants: []flowspec.Match{draft.WithoutDestination(rule.Match)}, Action: action}
 	p.Cut.Pieces = p.Targets
 	var refusal reason.Reason
 	p.Customer, refusal = testAddressOwner(s, addresses)
@@ -216,7 +217,7 @@ func testAddressOwner(s *policy.State, addresses netip.Prefix) (*inventory.Custo
 	}
 	if ids := s.Overlapping(targets); len(ids) > 0 {
 		// Such mitigations are on other routers, which the probes may cross.
-		return unusable("it overlaps " + policy.MitigationList(ids) + "; wait until that has ended")
+		return unusable("it overlaps " + record.MitigationList(ids) + "; wait until that has ended")
 	}
 	return customer, reason.Reason{}
 }
@@ -249,12 +250,12 @@ func DecideFinishQualification(s *policy.State, r *FinishQualificationRequest, e
 	if router == nil {
 		return refusal
 	}
-	d := decision.Decision{Verdict: policy.Verdict{Kind: policy.Ended, Reason: reason.Withdrawn.Textf("the test rules of router %s are withdrawn", router.Name)}}
+	d := decision.Decision{Verdict: record.Verdict{Kind: record.Ended, Reason: reason.Withdrawn.Textf("the test rules of router %s are withdrawn", router.Name)}}
 	d.Changes = []policy.Change{endRunChange(router.Name)}
 	// A run that measured nothing gives no information about the router, so the earlier result
 	// stays.
-	if slices.ContainsFunc(r.Checks, func(c policy.CheckResult) bool { return c.Outcome != policy.CheckNotMeasured }) {
-		d.Changes = append(d.Changes, &policy.PutQualification{Qualification: policy.Qualification{
+	if slices.ContainsFunc(r.Checks, func(c record.CheckResult) bool { return c.Outcome != record.CheckNotMeasured }) {
+		d.Changes = append(d.Changes, &policy.PutQualification{Qualification: record.Qualification{
 			Router:      router.Name,
 			Address:     router.Address,
 			At:          e.At,
@@ -268,18 +269,18 @@ func DecideFinishQualification(s *policy.State, r *FinishQualificationRequest, e
 
 // withEarlierDeviations returns the new check results, plus the deviations that the last run found
 // and this run did not measure again.
-func withEarlierDeviations(checks []policy.CheckResult, last *policy.Qualification) []policy.CheckResult {
+func withEarlierDeviations(checks []record.CheckResult, last *record.Qualification) []record.CheckResult {
 	out := slices.Clone(checks)
 	if last == nil {
 		return out
 	}
 	room := MaxCheckedRules
 	for _, old := range last.Checks {
-		sameCheck := func(c policy.CheckResult) bool { return c.Name == old.Name && c.Family == old.Family }
-		supersedes := func(c policy.CheckResult) bool {
-			exactInFamily := c.Family == old.Family && c.Outcome == policy.CheckExact
+		sameCheck := func(c record.CheckResult) bool { return c.Name == old.Name && c.Family == old.Family }
+		supersedes := func(c record.CheckResult) bool {
+			exactInFamily := c.Family == old.Family && c.Outcome == record.CheckExact
 			lengthWorks := old.TooLong && exactInFamily && c.Octets() >= old.Octets()
-			return lengthWorks || sameCheck(c) && c.Outcome != policy.CheckNotMeasured
+			return lengthWorks || sameCheck(c) && c.Outcome != record.CheckNotMeasured
 		}
 		deviates := old.Outcome.Differs() && !old.Caveat
 		if !deviates || len(old.Rules) > room || slices.ContainsFunc(checks, supersedes) {
@@ -305,8 +306,8 @@ func (r *FinishQualificationRequest) validate() decision.Violations {
 		field := fmt.Sprintf("checks[%d]", i)
 		vs.CheckSingleLine(field+".name", c.Name)
 		vs.CheckSingleLine(field+".detail", c.Detail)
-		if !slices.Contains(policy.CheckOutcomes(), c.Outcome) {
-			vs.Add(field+".outcome", fmt.Sprintf("write one of %v", policy.CheckOutcomes()), "%q is not a valid outcome",
+		if !slices.Contains(record.CheckOutcomes(), c.Outcome) {
+			vs.Add(field+".outcome", fmt.Sprintf("write one of %v", record.CheckOutcomes()), "%q is not a valid outcome",
 				inventory.Clip(string(c.Outcome)))
 		}
 		invalid := func(rule flowspec.Rule) bool { return rule.Match.Family != c.Family || rule.Validate() != nil }
@@ -322,7 +323,7 @@ func (r *FinishQualificationRequest) validate() decision.Violations {
 }
 
 func endRunChange(router string) policy.Change {
-	return &policy.PutQualificationRun{Run: policy.QualificationRun{Router: router}}
+	return &policy.PutQualificationRun{Run: record.QualificationRun{Router: router}}
 }
 
 // WithQualificationCancelled adds to d the end of the running router qualification if r withdraws
@@ -330,7 +331,7 @@ func endRunChange(router string) policy.Change {
 // approval.
 func WithQualificationCancelled(d decision.Decision, s *policy.State, r *WithdrawAllRequest, e policy.Entry) decision.Decision {
 	run, running := s.QualificationRun(e.At)
-	if running && r.Customer == "" && d.Verdict.Kind != policy.Refused {
+	if running && r.Customer == "" && d.Verdict.Kind != record.Refused {
 		d.Changes = append(d.Changes, endRunChange(run.Router))
 		d.Verdict.Reason.Text += fmt.Sprintf("; the qualification of router %s is cancelled", run.Router)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/draft"
 	"github.com/tidegate/tidegate/policy/decide/internal/lifecycle"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // DecideStart evaluates a request for a manual mitigation. If an identical one (same targets,
@@ -36,8 +37,8 @@ func DecideStart(s *policy.State, r *lifecycle.StartRequest, e policy.Entry) dec
 				return lifecycle.PromoteToAllRouters(m, s, r.AtOnce, e)
 			}
 			return decision.Decision{
-				Verdict:     policy.Verdict{Kind: policy.Merged, Mitigation: m.ID, Reason: reason.AlreadyActive.Textf("M%d already does exactly this, started by %s: extend it to change its lifetime", m.ID, m.By)},
-				Mitigations: []*policy.Mitigation{m},
+				Verdict:     record.Verdict{Kind: record.Merged, Mitigation: m.ID, Reason: reason.AlreadyActive.Textf("M%d already does exactly this, started by %s: extend it to change its lifetime", m.ID, m.By)},
+				Mitigations: []*record.Mitigation{m},
 			}
 		}
 	}
@@ -59,7 +60,7 @@ func startUnlessPending(p *draft.Draft, s *policy.State, breakGlass bool, e poli
 // startManual starts the manual mitigation that the draft describes. If the argument need gives a
 // reason for approval and breakGlass is false, the mitigation awaits approval instead. The argument
 // pending is an identical mitigation that already awaits approval, or nil.
-func startManual(p *draft.Draft, s *policy.State, breakGlass bool, need reason.Reason, pending *policy.Mitigation, e policy.Entry) decision.Decision {
+func startManual(p *draft.Draft, s *policy.State, breakGlass bool, need reason.Reason, pending *record.Mitigation, e policy.Entry) decision.Decision {
 	if bad := draft.CheckSources(s, p.Variants); breakGlass && bad.Code != "" {
 		return decision.Refuse(reason.Reason{Code: bad.Code, Text: bad.Text + ": that needs approval, even with --break-glass"})
 	}
@@ -97,7 +98,7 @@ func startManual(p *draft.Draft, s *policy.State, breakGlass bool, need reason.R
 		return lifecycle.MakeStartPending(p, s, m, need, e)
 	}
 	d := startedDecision(p, m)
-	if policy.IsCustomerSource(p.Source) && len(found.Notes) > 0 {
+	if record.IsCustomerSource(p.Source) && len(found.Notes) > 0 {
 		// Customers do not see notes, so mention the overlap in the verdict.
 		d.Verdict.Reason.Text += "; where it overlaps another mitigation, the stronger action applies"
 	}
@@ -111,42 +112,42 @@ func startManual(p *draft.Draft, s *policy.State, breakGlass bool, need reason.R
 			m.Expires.UTC().Format(time.RFC3339), need.Text)
 	}
 	if pending != nil {
-		d.EndMitigation(pending, policy.EndSuperseded, fmt.Sprintf("replaced by the identical mitigation M%d", m.ID), e)
-		draft.RecordReplacement(m, []*policy.Mitigation{pending}, ", which awaited approval", e)
+		d.EndMitigation(pending, record.EndSuperseded, fmt.Sprintf("replaced by the identical mitigation M%d", m.ID), e)
+		draft.RecordReplacement(m, []*record.Mitigation{pending}, ", which awaited approval", e)
 	}
 	lifecycle.EndReplacedMitigation(&d, s, m, e)
 	return lifecycle.WithSupersededEnded(d, s, m, found.Weaker, e)
 }
 
 // startedDecision returns the decision that starts the manual mitigation m.
-func startedDecision(p *draft.Draft, m *policy.Mitigation) decision.Decision {
+func startedDecision(p *draft.Draft, m *record.Mitigation) decision.Decision {
 	return decision.Decision{
-		Verdict: policy.Verdict{Kind: policy.Mitigated, Mitigation: m.ID, Reason: reason.Started.Textf("M%d: %s (%s × %s) for customer %s", m.ID,
+		Verdict: record.Verdict{Kind: record.Mitigated, Mitigation: m.ID, Reason: reason.Started.Textf("M%d: %s (%s × %s) for customer %s", m.ID,
 			format.Plural(len(m.Rules), m.Action.RouteWord()), format.Plural(len(m.Cut.Pieces), "destination"), format.Plural(len(m.Variants), "match"), m.Customer)},
-		Mitigations: []*policy.Mitigation{m},
+		Mitigations: []*record.Mitigation{m},
 		Changes:     []policy.Change{&policy.PutMitigation{Mitigation: m}},
 	}
 }
 
 // ApproveDiversion starts the diversion that m has asked for, as a manual mitigation of the
 // approver. The mitigation m stays at its step, so its rules remain in force.
-func ApproveDiversion(s *policy.State, m *policy.Mitigation, breakGlass bool, e policy.Entry) decision.Decision {
+func ApproveDiversion(s *policy.State, m *record.Mitigation, breakGlass bool, e policy.Entry) decision.Decision {
 	p, refusal := lifecycle.DraftDiversionStep(m, s, m.Awaits.Step, e)
 	if refusal.Code != "" {
 		return decision.Refusef(refusal.Code, "%s; reject the step of M%d, or let it lapse", refusal.Text, m.ID)
 	}
 	var bypassed reason.Reason
-	event := policy.Event{At: e.At, What: policy.EventApproved, By: e.By, Code: ApprovalReasonCode(breakGlass)}
+	event := record.Event{At: e.At, What: record.EventApproved, By: e.By, Code: ApprovalReasonCode(breakGlass)}
 	if breakGlass {
 		bypassed = m.Awaits.Why
-		event.What = policy.EventBreakGlass
+		event.What = record.EventBreakGlass
 	}
 	d := startManual(p, s, breakGlass, bypassed, nil, e)
-	if d.Verdict.Kind != policy.Mitigated {
+	if d.Verdict.Kind != record.Mitigated {
 		return d
 	}
 	cp := *m
-	cp.Awaits = policy.PendingApproval{}
+	cp.Awaits = record.PendingApproval{}
 	if !breakGlass {
 		cp.ApprovedBy = e.By
 		cp.ApprovedAt = e.At

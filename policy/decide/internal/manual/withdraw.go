@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/lifecycle"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // DecideWithdraw ends a mitigation, and those that collectors have started against the same attack.
@@ -25,13 +26,13 @@ func DecideWithdraw(s *policy.State, r *WithdrawRequest, e policy.Entry) decisio
 		return refusal
 	}
 	text := fmt.Sprintf("M%d is withdrawn: %s", m.ID, format.Plural(len(m.Rules), "rule"))
-	if m.Phase == policy.Pending {
+	if m.Phase == record.Pending {
 		text = fmt.Sprintf("M%d is withdrawn: it awaited approval and was never announced", m.ID)
 	}
-	d := decision.Decision{Verdict: policy.Verdict{Kind: policy.Ended, Mitigation: m.ID, Reason: reason.Reason{Code: reason.Withdrawn, Text: text}}}
+	d := decision.Decision{Verdict: record.Verdict{Kind: record.Ended, Mitigation: m.ID, Reason: reason.Reason{Code: reason.Withdrawn, Text: text}}}
 	withdrawMitigation(&d, m, r, e.Reason, e)
 	if trial := replacementOnTrial(s, m); trial != nil {
-		d.EndMitigation(trial, policy.EndWithdrawn, fmt.Sprintf("withdrawn with M%d, which it was to replace", m.ID), e)
+		d.EndMitigation(trial, record.EndWithdrawn, fmt.Sprintf("withdrawn with M%d, which it was to replace", m.ID), e)
 		d.Verdict.Reason.Text += fmt.Sprintf("; also withdrawn: M%d, which was to replace it", trial.ID)
 	}
 	for _, other := range lifecycle.OtherMitigationsOfAttack(s, m) {
@@ -46,26 +47,26 @@ func DecideWithdraw(s *policy.State, r *WithdrawRequest, e policy.Entry) decisio
 
 // confirmWithdrawal decides a request to withdraw m, which has already ended with another mitigation
 // of its attack. It succeeds, because an operator may list all mitigations of an attack.
-func confirmWithdrawal(s *policy.State, m *policy.Mitigation, r *WithdrawRequest, e policy.Entry) decision.Decision {
+func confirmWithdrawal(s *policy.State, m *record.Mitigation, r *WithdrawRequest, e policy.Entry) decision.Decision {
 	d := decision.Observef(reason.NothingToDo, m.ID, "M%d was already %s", m.ID, m.EndNote)
 	if r.LegitimateFor == 0 {
 		return d
 	}
-	d.Verdict.Kind = policy.Ended
+	d.Verdict.Kind = record.Ended
 	d.Verdict.Reason.Code = reason.Withdrawn
 	return withException(d, s, m, r, e)
 }
 
 // withdrawMitigation adds the withdrawal of m to the decision, and marks m as a false alarm if the
 // request declares the traffic legitimate.
-func withdrawMitigation(d *decision.Decision, m *policy.Mitigation, r *WithdrawRequest, note string, e policy.Entry) {
+func withdrawMitigation(d *decision.Decision, m *record.Mitigation, r *WithdrawRequest, note string, e policy.Entry) {
 	if r.LegitimateFor != 0 {
 		marked := *m
 		marked.FalseAlarm = true
 		m = &marked
 		d.Changes = append(d.Changes, &policy.PutMitigation{Mitigation: m})
 	}
-	d.EndMitigation(m, policy.EndWithdrawn, note, e)
+	d.EndMitigation(m, record.EndWithdrawn, note, e)
 }
 
 // DecideWithdrawAll ends all active and pending mitigations, or those of one customer. If the
@@ -76,7 +77,7 @@ func DecideWithdrawAll(s *policy.State, r *WithdrawAllRequest, e policy.Entry) d
 	}
 	upTo := s.NextID() - 1
 	d := WithdrawAll(s, r.Customer, upTo, e.Reason, e)
-	if d.Verdict.Kind == policy.Refused {
+	if d.Verdict.Kind == record.Refused {
 		return d
 	}
 	active := s.ActiveCount()
@@ -84,11 +85,11 @@ func DecideWithdrawAll(s *policy.State, r *WithdrawAllRequest, e policy.Entry) d
 		active = s.ActiveCountOf(r.Customer)
 	}
 	need := s.Safeguards().Bulk(active)
-	o := policy.PendingRequest{Kind: policy.OrderWithdrawAll, Customer: r.Customer, UpTo: upTo, Effect: policy.RequestScope{Ended: len(d.Mitigations)}}
+	o := record.PendingRequest{Kind: record.OrderWithdrawAll, Customer: r.Customer, UpTo: upTo, Effect: record.RequestScope{Ended: len(d.Mitigations)}}
 	switch {
 	case need.Code != "" && !r.BreakGlass:
 		d = lifecycle.MakeRequestPending(o, s, need, lifecycle.BreakGlassHint(&o), e)
-		if r.Freeze && d.Verdict.Kind == policy.AwaitsApproval {
+		if r.Freeze && d.Verdict.Kind == record.AwaitsApproval {
 			// A freeze ends no mitigation, so it needs no approval.
 			d.Changes = append(d.Changes, &policy.PutFreeze{Freeze: decision.NewFreeze(r.FreezeFor, e)})
 			d.Verdict.Reason.Text += "; the cluster is frozen at once"
@@ -118,7 +119,7 @@ func (r *WithdrawAllRequest) validate(e policy.Entry) []reason.Violation {
 
 // WithdrawAll ends the active and pending mitigations with IDs up to upTo. If customer is set, it
 // ends only those of that customer.
-func WithdrawAll(s *policy.State, customer inventory.CustomerID, upTo policy.MitigationID, note string, e policy.Entry) decision.Decision {
+func WithdrawAll(s *policy.State, customer inventory.CustomerID, upTo record.MitigationID, note string, e policy.Entry) decision.Decision {
 	active, pending := s.Active(), s.Pending()
 	whose := ""
 	if customer != "" {
@@ -129,17 +130,17 @@ func WithdrawAll(s *policy.State, customer inventory.CustomerID, upTo policy.Mit
 		whose = fmt.Sprintf(" of customer %s", customer)
 	}
 	var d decision.Decision
-	for _, list := range [...]iter.Seq[*policy.Mitigation]{active, pending} {
+	for _, list := range [...]iter.Seq[*record.Mitigation]{active, pending} {
 		for m := range list {
 			if m.ID <= upTo {
-				d.EndMitigation(m, policy.EndWithdrawn, note, e)
+				d.EndMitigation(m, record.EndWithdrawn, note, e)
 			}
 		}
 	}
 	if len(d.Changes) == 0 {
 		return decision.Observef(reason.NothingToDo, 0, "no mitigation%s is active", whose)
 	}
-	d.Verdict = policy.Verdict{Kind: policy.Ended, Reason: reason.Withdrawn.Textf("%s%s %s withdrawn", format.Plural(len(d.Changes), "mitigation"), whose, reason.Choose(len(d.Changes), "is", "are"))}
+	d.Verdict = record.Verdict{Kind: record.Ended, Reason: reason.Withdrawn.Textf("%s%s %s withdrawn", format.Plural(len(d.Changes), "mitigation"), whose, reason.Choose(len(d.Changes), "is", "are"))}
 	return d
 }
 
@@ -148,7 +149,7 @@ func WithdrawAll(s *policy.State, customer inventory.CustomerID, upTo policy.Mit
 func withFreeze(d *decision.Decision, limit time.Duration, e policy.Entry) decision.Decision {
 	n, f := len(d.Changes), decision.NewFreeze(limit, e)
 	d.Changes = append(d.Changes, &policy.PutFreeze{Freeze: f})
-	d.Verdict = policy.Verdict{Kind: policy.Ended, Reason: reason.Withdrawn.Textf("%s %s withdrawn, and the cluster is frozen %s: "+
+	d.Verdict = record.Verdict{Kind: record.Ended, Reason: reason.Withdrawn.Textf("%s %s withdrawn, and the cluster is frozen %s: "+
 		"no mitigation starts automatically",
 		format.Plural(n, "mitigation"), reason.Choose(n, "is", "are"), decision.FreezeUntilText(f))}
 	return *d
@@ -156,9 +157,9 @@ func withFreeze(d *decision.Decision, limit time.Duration, e policy.Entry) decis
 
 // ExpiryText returns the end note of an expired mitigation. For a policy's active mitigation
 // without a break-glass limit, the note includes why it was not renewed.
-func ExpiryText(m *policy.Mitigation, s *policy.State) string {
+func ExpiryText(m *record.Mitigation, s *policy.State) string {
 	text := fmt.Sprintf("the lifetime of %s has expired", reason.Span(m.Lifetime))
-	if m.Origin != policy.FromPolicy || m.Phase != policy.Active || !m.BreakGlassUntil.IsZero() {
+	if m.Origin != record.FromPolicy || m.Phase != record.Active || !m.BreakGlassUntil.IsZero() {
 		return text
 	}
 	if lifecycle.CheckOptOut(m, s).Code != "" {
@@ -169,13 +170,13 @@ func ExpiryText(m *policy.Mitigation, s *policy.State) string {
 
 // WithdrawRequest ends one mitigation.
 type WithdrawRequest struct {
-	ID policy.MitigationID
+	ID record.MitigationID
 	// LegitimateFor is the duration of an exception that declares the mitigation's traffic
 	// legitimate. If it is zero, no exception is stored.
 	LegitimateFor time.Duration `level:"5"`
 	// Bounds limits the traffic rates that the exception covers. The leader measures the bounds, so
 	// they are not part of the request's digest.
-	Bounds policy.ExceptionBounds `level:"6"`
+	Bounds record.ExceptionBounds `level:"6"`
 }
 
 // WithdrawAllRequest ends all active and pending mitigations, or those of Customer if it is set.

@@ -8,6 +8,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide/internal/selection"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // This file determines whether the policies would discard a flood if it attacked another customer.
@@ -15,10 +16,10 @@ import (
 
 // representativeMitigations returns one mitigation of the victims for each combination of vector, detector
 // and policy.
-func representativeMitigations(victims []victim) []*policy.Mitigation {
-	var examples []*policy.Mitigation
+func representativeMitigations(victims []victim) []*record.Mitigation {
+	var examples []*record.Mitigation
 	for _, v := range victims {
-		alike := func(m *policy.Mitigation) bool {
+		alike := func(m *record.Mitigation) bool {
 			return sameVectorAndDetector(m, v.mitigation) && m.Policy == v.mitigation.Policy
 		}
 		if !slices.ContainsFunc(examples, alike) {
@@ -29,15 +30,15 @@ func representativeMitigations(victims []victim) []*policy.Mitigation {
 }
 
 // sameVectorAndDetector reports whether one detector has reported the same vector for both mitigations.
-func sameVectorAndDetector(a, b *policy.Mitigation) bool {
+func sameVectorAndDetector(a, b *record.Mitigation) bool {
 	return a.Vector == b.Vector && a.Source == b.Source
 }
 
 // policiesWouldDiscardFlood reports whether the policies would discard the flood without approval if it
 // attacked the customer c, under each vector and by each detector that it was reported with.
-func policiesWouldDiscardFlood(s *policy.State, c *inventory.Customer, examples []*policy.Mitigation) bool {
+func policiesWouldDiscardFlood(s *policy.State, c *inventory.Customer, examples []*record.Mitigation) bool {
 	for _, report := range examples {
-		discards := func(m *policy.Mitigation) bool {
+		discards := func(m *record.Mitigation) bool {
 			return sameVectorAndDetector(m, report) && policyWouldDiscardSignal(s, c, m)
 		}
 		if !slices.ContainsFunc(examples, discards) {
@@ -49,7 +50,7 @@ func policiesWouldDiscardFlood(s *policy.State, c *inventory.Customer, examples 
 
 // policyWouldDiscardSignal reports whether every policy that might take the signal of the mitigation example,
 // if it concerned the customer c, discards without approval, and one of them is sure to take it.
-func policyWouldDiscardSignal(s *policy.State, c *inventory.Customer, example *policy.Mitigation) bool {
+func policyWouldDiscardSignal(s *policy.State, c *inventory.Customer, example *record.Mitigation) bool {
 	policies := selection.CompiledPoliciesOf(s).All
 	used := &selection.CompiledPolicy{Policy: &inventory.Policy{}} // stands in for a policy that was removed
 	if i := slices.IndexFunc(policies, func(p *selection.CompiledPolicy) bool { return p.Name == example.Policy }); i >= 0 {
@@ -87,7 +88,7 @@ const (
 // applicabilityTo returns whether the policy applies to the customer, for a signal with the vector
 // and the detector of the mitigation example. The argument used is the policy of that mitigation.
 // It ignores the policy's thresholds.
-func applicabilityTo(c *selection.CompiledPolicy, s *policy.State, customer *inventory.Customer, example *policy.Mitigation, used *selection.CompiledPolicy) applicability {
+func applicabilityTo(c *selection.CompiledPolicy, s *policy.State, customer *inventory.Customer, example *record.Mitigation, used *selection.CompiledPolicy) applicability {
 	selectsSignal := inventory.Selects(c.Vectors, example.Vector) && inventory.Selects(c.Sources, example.Source)
 	selectsCustomer := inventory.Selects(c.Customers, customer.ID) && c.SelectsTags(customer)
 	if !selectsSignal || !selectsCustomer || c.CompileError != "" {
@@ -131,7 +132,7 @@ func isNoStricterThan(c *selection.CompiledPolicy, other *selection.CompiledPoli
 // discardsWithoutApproval reports whether c would discard the attack of the mitigation example for
 // the customer. The argument used is the policy of that mitigation. A limit on collateral damage
 // always calls for approval here, because nothing estimates the damage of a merged rule.
-func discardsWithoutApproval(c *selection.CompiledPolicy, customer *inventory.Customer, used *selection.CompiledPolicy, example *policy.Mitigation) bool {
+func discardsWithoutApproval(c *selection.CompiledPolicy, customer *inventory.Customer, used *selection.CompiledPolicy, example *record.Mitigation) bool {
 	automatic := c.Mode == inventory.ModeAuto && !c.AsksAtStart() && !c.LimitsCollateral() && c.Quorum <= max(used.Quorum, 1)
 	sameRouters := len(c.Groups) == 0 || slices.Equal(c.Groups, example.Groups)
 	discardsAtOnce := c.First().Action.Kind == attack.Discard && c.First().MinConfidence <= example.Confidence

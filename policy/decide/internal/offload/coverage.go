@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/draft"
 	"github.com/tidegate/tidegate/policy/decide/internal/signal"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -18,7 +19,7 @@ import (
 // the only place that permits a merged rule to cover an address, both when the rule starts and
 // after every later change. The argument victims holds all victims that r.Match selects, and must
 // not be empty.
-func restrictMergedRule(s *policy.State, r policy.MergedRule, victims []victim, now time.Time) policy.MergedRule {
+func restrictMergedRule(s *policy.State, r record.MergedRule, victims []victim, now time.Time) record.MergedRule {
 	candidates := r.Customers
 	r.Customers = nil
 	u, known := s.Upstream(r.Upstream)
@@ -53,8 +54,8 @@ func restrictMergedRule(s *policy.State, r policy.MergedRule, victims []victim, 
 		}
 		// Without a baseline, a victim's other addresses are covered only by a match that is unlike
 		// all common services.
-		plausiblySpared := isHeld && coverage.Baseline == policy.BaselineUnknown && isDistinct
-		spared := coverage.Baseline == policy.BaselineSpared || plausiblySpared
+		plausiblySpared := isHeld && coverage.Baseline == record.BaselineUnknown && isDistinct
+		spared := coverage.Baseline == record.BaselineSpared || plausiblySpared
 		if !spared || !policiesWouldDiscardFlood(s, c, examples) {
 			coverage.Prefixes = space.Intersect(coverage.Prefixes, space.Fewest(discarded))
 		}
@@ -71,10 +72,10 @@ func restrictMergedRule(s *policy.State, r policy.MergedRule, victims []victim, 
 
 // withDestinations returns r with the given destinations, which must lie within those of r and must
 // not overlap. It removes all other addresses from the coverage of the customers.
-func withDestinations(r policy.MergedRule, destinations []netip.Prefix) policy.MergedRule {
+func withDestinations(r record.MergedRule, destinations []netip.Prefix) record.MergedRule {
 	r.Destinations = slices.SortedFunc(slices.Values(destinations), space.Compare)
 	covered := space.Fewest(r.Destinations)
-	var customers []policy.Coverage
+	var customers []record.Coverage
 	for _, c := range r.Customers {
 		c.Prefixes = space.Intersect(c.Prefixes, covered)
 		if len(c.Prefixes) > 0 {
@@ -103,9 +104,9 @@ func truncateToSafeguards(sg *inventory.Safeguards, destinations []netip.Prefix)
 
 // refusesAutomaticRules reports whether the customer c has opted out of automatic rules for the
 // match or for the vector of one of the example mitigations, or is in observe mode.
-func refusesAutomaticRules(s *policy.State, c *inventory.Customer, match flowspec.Match, examples []*policy.Mitigation) bool {
-	refuses := func(m *policy.Mitigation) bool {
-		return c.OptedOut(m.Vector).Code != "" || s.InObserveMode(&policy.Mitigation{Customer: c.ID, Source: m.Source})
+func refusesAutomaticRules(s *policy.State, c *inventory.Customer, match flowspec.Match, examples []*record.Mitigation) bool {
+	refuses := func(m *record.Mitigation) bool {
+		return c.OptedOut(m.Vector).Code != "" || s.InObserveMode(&record.Mitigation{Customer: c.ID, Source: m.Source})
 	}
 	return slices.ContainsFunc(examples, refuses) || slices.ContainsFunc(c.ManualVectors, func(v attack.Vector) bool { return v.Overlaps(match) })
 }
@@ -144,6 +145,6 @@ func exceptedPrefixes(s *policy.State, match flowspec.Match, now time.Time) []ne
 
 // wasWithdrawnForMatch reports whether a person has withdrawn m, and m acted on some of the match. A
 // mitigation that a customer started does not count, since a customer may always withdraw that.
-func wasWithdrawnForMatch(m *policy.Mitigation, match flowspec.Match) bool {
-	return m.EndedByPerson() && !policy.IsCustomerSource(m.Source) && len(signal.OverlappingMatches(match, m.AttackMatches())) > 0
+func wasWithdrawnForMatch(m *record.Mitigation, match flowspec.Match) bool {
+	return m.EndedByPerson() && !record.IsCustomerSource(m.Source) && len(signal.OverlappingMatches(match, m.AttackMatches())) > 0
 }

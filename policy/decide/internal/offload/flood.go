@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide/internal/draft"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -34,7 +35,7 @@ const (
 
 // victim is one discard rule of an automatic mitigation.
 type victim struct {
-	mitigation  *policy.Mitigation
+	mitigation  *record.Mitigation
 	destination netip.Prefix
 	match       flowspec.Match // has no destination
 	key         flowspec.Key   // key of match
@@ -50,12 +51,12 @@ type flood struct {
 	victims []victim // never empty
 	// previous is the flood's existing merged rule, which may be suspended. It is zero if holder,
 	// the mitigation that stores it, is nil.
-	previous policy.MergedRule
-	holder   *policy.Mitigation
+	previous record.MergedRule
+	holder   *record.Mitigation
 }
 
 // latestAttackStart returns the time at which the newest attack of m was first reported.
-func latestAttackStart(m *policy.Mitigation) time.Time {
+func latestAttackStart(m *record.Mitigation) time.Time {
 	began := m.Created
 	for _, c := range m.Causes {
 		if c.Since.After(began) {
@@ -71,12 +72,12 @@ func latestAttackStart(m *policy.Mitigation) time.Time {
 func offloadableVictims(s *policy.State, upstream string) []victim {
 	var victims []victim
 	for m := range s.Active() {
-		if m.Customer == policy.UnassignedID { // Merged rules cover only official prefixes.
+		if m.Customer == record.UnassignedID { // Merged rules cover only official prefixes.
 			continue
 		}
 		step := m.OffloadableStep()
-		automatic := m.Origin == policy.FromPolicy && m.ApprovedBy == "" && !m.BreakGlass()
-		current := m.Phase == policy.Active || slices.Contains(m.OffloadedTo(), upstream)
+		automatic := m.Origin == record.FromPolicy && m.ApprovedBy == "" && !m.BreakGlass()
+		current := m.Phase == record.Active || slices.Contains(m.OffloadedTo(), upstream)
 		if !automatic || !current || step == nil || step.Action.Kind != attack.Discard {
 			continue
 		}
@@ -101,7 +102,7 @@ func splitVictims(victims []victim, match flowspec.Match) (selected, others []vi
 	covers := map[flowspec.Key]bool{} // Thousands of victims may share a few matches.
 	for _, v := range victims {
 		if _, known := covers[v.key]; !known {
-			covers[v.key] = policy.MostlyCovers(match, v.match)
+			covers[v.key] = record.MostlyCovers(match, v.match)
 		}
 		if covers[v.key] {
 			selected = append(selected, v)
@@ -161,7 +162,7 @@ func mergeableFloods(s *policy.State, u *inventory.Upstream) []*flood {
 		f.victims = victims
 		rest = others
 		for _, match := range commonestMatches(victims) {
-			if len(f.matches) < maxMatchChoices && !match.Equal(first) && policy.MostlyCovers(match, first) {
+			if len(f.matches) < maxMatchChoices && !match.Equal(first) && record.MostlyCovers(match, first) {
 				f.matches = append(f.matches, match)
 			}
 		}
@@ -253,23 +254,23 @@ func customersIn(s *policy.State, blocks []netip.Prefix) []inventory.CustomerID 
 // before the circuit is full if the victims exceed a quota, and one wave before a flood counts as
 // moving. They then include the customers between the victims, so that a further victim does not
 // outdate them.
-func WantedBaselineChecks(s *policy.State) []policy.BaselineCheck {
-	var checks []policy.BaselineCheck
+func WantedBaselineChecks(s *policy.State) []record.BaselineCheck {
+	var checks []record.BaselineCheck
 	for u := range s.Upstreams() {
 		for _, f := range mergeableFloods(s, u) {
 			offloaded := slices.ContainsFunc(f.victims, func(v victim) bool { return slices.Contains(v.mitigation.OffloadedTo(), u.Name) })
-			ongoing := slices.ContainsFunc(f.victims, func(v victim) bool { return v.mitigation.Phase == policy.Active })
+			ongoing := slices.ContainsFunc(f.victims, func(v victim) bool { return v.mitigation.Phase == record.Active })
 			exceedsQuota := slices.ContainsFunc(s.ProviderRouters(u), func(r *inventory.Router) bool { return len(f.victims) > s.Room(r).RoutesStop })
 			if !ongoing || (!offloaded && !exceedsQuota) {
 				continue
 			}
-			var customers []policy.Coverage
+			var customers []record.Coverage
 			mayBeMoving := f.previous.Moving || len(f.groupVictimsByStartTime()) >= minWaves-1
 			for _, id := range customersIn(s, f.candidatePrefixes(s, mayBeMoving || exceedsQuota)) {
-				customers = append(customers, policy.Coverage{Customer: id})
+				customers = append(customers, record.Coverage{Customer: id})
 			}
 			for _, match := range f.matches {
-				checks = append(checks, policy.BaselineCheck{Match: match, Customers: slices.Clone(customers)})
+				checks = append(checks, record.BaselineCheck{Match: match, Customers: slices.Clone(customers)})
 			}
 		}
 	}

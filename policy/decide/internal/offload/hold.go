@@ -10,16 +10,17 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/draft"
 	"github.com/tidegate/tidegate/policy/decide/internal/lifecycle"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
 // withOffload returns a copy of m with a new offload to the upstream. If the previous offload's
 // probe has just failed, the new hold is twice as long.
-func withOffload(s *policy.State, m *policy.Mitigation, upstream string, relief flowspec.BytesPerSecond, e policy.Entry) *policy.Mitigation {
+func withOffload(s *policy.State, m *record.Mitigation, upstream string, relief flowspec.BytesPerSecond, e policy.Entry) *record.Mitigation {
 	probed, _ := m.OffloadTo(upstream)
 	length := lifecycle.NextHoldLength(probed.Hold.For, s.Safeguards())
 	next := *m
-	putOffload(s, &next, policy.Offload{Upstream: upstream, Relief: relief, Since: e.At, Hold: policy.Hold{For: length, Until: e.At.Add(length)}}, e)
+	putOffload(s, &next, record.Offload{Upstream: upstream, Relief: relief, Since: e.At, Hold: record.Hold{For: length, Until: e.At.Add(length)}}, e)
 	return &next
 }
 
@@ -27,7 +28,7 @@ func withOffload(s *policy.State, m *policy.Mitigation, upstream string, relief 
 // mitigation until the offload's probe ends, because the provider's filter may prevent the reports
 // that would renew it. If the expected reduction of the load (o.Relief) is unknown, the mitigation
 // may be unrelated to that load, and keeps its lifetime.
-func putOffload(s *policy.State, m *policy.Mitigation, o policy.Offload, e policy.Entry) {
+func putOffload(s *policy.State, m *record.Mitigation, o record.Offload, e policy.Entry) {
 	removeOffload(m, o.Upstream)
 	m.Offloads = append(m.Offloads, o)
 	end := m.OffloadsEnd()
@@ -35,16 +36,16 @@ func putOffload(s *policy.State, m *policy.Mitigation, o policy.Offload, e polic
 		end = latest
 	}
 	end = m.CapByBreakGlass(end)
-	if m.Origin == policy.FromPolicy && o.Relief > 0 && end.After(m.Expires) {
+	if m.Origin == record.FromPolicy && o.Relief > 0 && end.After(m.Expires) {
 		m.Expires = end
 	}
-	if m.Phase == policy.Ending && end.After(m.EndsAt) {
+	if m.Phase == record.Ending && end.After(m.EndsAt) {
 		lifecycle.StartHoldDown(m, e)
 	}
 }
 
-func removeOffload(m *policy.Mitigation, upstream string) {
-	var others []policy.Offload
+func removeOffload(m *record.Mitigation, upstream string) {
+	var others []record.Offload
 	for _, o := range m.Offloads {
 		if o.Upstream != upstream {
 			others = append(others, o)
@@ -57,10 +58,10 @@ func removeOffload(m *policy.Mitigation, upstream string) {
 // hold starts a probe, and the end of a probe removes the offload. It also updates the expected
 // reduction of the load if the attack has grown. It returns nil if nothing changes. A freeze
 // extends a hold, because the offload could not be restored after a probe.
-func advanceOffloads(s *policy.State, m *policy.Mitigation, rate flowspec.BytesPerSecond, e policy.Entry) *policy.Mitigation {
+func advanceOffloads(s *policy.State, m *record.Mitigation, rate flowspec.BytesPerSecond, e policy.Entry) *record.Mitigation {
 	next := *m
 	note := func(text string) {
-		next.AddEvent(policy.Event{At: e.At, What: policy.EventOffloaded, By: e.By, Code: reason.Probe, Text: text})
+		next.AddEvent(record.Event{At: e.At, What: record.EventOffloaded, By: e.By, Code: reason.Probe, Text: text})
 	}
 	for _, o := range m.Offloads {
 		u, known := s.Upstream(o.Upstream)
@@ -82,11 +83,11 @@ func advanceOffloads(s *policy.State, m *policy.Mitigation, rate flowspec.BytesP
 			note(fmt.Sprintf("the probe has ended, and the rules were not sent to %s again", o.Upstream))
 		default:
 			o.Lifted = decision.CheckFreeze(s, e).Code == ""
-			o.Hold.Until = e.At.Add(policy.ProbeTime)
+			o.Hold.Until = e.At.Add(record.ProbeTime)
 			putOffload(s, &next, o, e)
 			if o.Lifted {
 				note(fmt.Sprintf("the mitigation's rules are withdrawn from %s for a probe of %s: if the circuit fills again, they return for twice as long",
-					o.Upstream, reason.Span(policy.ProbeTime)))
+					o.Upstream, reason.Span(record.ProbeTime)))
 			}
 		}
 	}
@@ -98,15 +99,15 @@ func advanceOffloads(s *policy.State, m *policy.Mitigation, rate flowspec.BytesP
 
 // cancelOffload ends an offload of m without a probe, and shortens the lifetime of m to what it
 // would be without offloads. m must be an unshared copy.
-func cancelOffload(m *policy.Mitigation, upstream string, e policy.Entry) {
+func cancelOffload(m *record.Mitigation, upstream string, e policy.Entry) {
 	removeOffload(m, upstream)
-	if m.Origin != policy.FromPolicy || len(m.Offloads) > 0 || m.Hold.Until.After(e.At) {
+	if m.Origin != record.FromPolicy || len(m.Offloads) > 0 || m.Hold.Until.After(e.At) {
 		return
 	}
 	if end := e.At.Add(m.Lifetime); end.Before(m.Expires) {
 		m.Expires = end
 	}
-	if m.Phase == policy.Ending {
+	if m.Phase == record.Ending {
 		lifecycle.StartHoldDown(m, e)
 	}
 }
@@ -124,7 +125,7 @@ func HandOverOffloads(d *decision.Decision, s *policy.State, e policy.Entry) {
 			continue
 		}
 		_, changed := decision.ParseChangedNote(end.Note)
-		if end.Cause != policy.EndSuperseded && !changed {
+		if end.Cause != record.EndSuperseded && !changed {
 			continue
 		}
 		old, known := s.Mitigation(end.ID)
@@ -141,12 +142,12 @@ func HandOverOffloads(d *decision.Decision, s *policy.State, e policy.Entry) {
 // These are the mitigations on its addresses that the decision writes. If there are none, it
 // returns the same detector's running mitigations on those addresses, since a detector announces
 // new rules before it ends the old ones. In that case it adds a change for each of them to d.
-func successorsOf(d *decision.Decision, s *policy.State, old *policy.Mitigation) []*policy.Mitigation {
-	succeeds := func(m *policy.Mitigation) bool {
-		usable := m.Phase == policy.Active && m.OffloadableStep() != nil && !policy.IsCustomerSource(m.Source)
+func successorsOf(d *decision.Decision, s *policy.State, old *record.Mitigation) []*record.Mitigation {
+	succeeds := func(m *record.Mitigation) bool {
+		usable := m.Phase == record.Active && m.OffloadableStep() != nil && !record.IsCustomerSource(m.Source)
 		return usable && len(space.Intersect(space.Fewest(m.Cut.Pieces), space.Fewest(old.Cut.Pieces))) > 0
 	}
-	var heirs []*policy.Mitigation
+	var heirs []*record.Mitigation
 	for _, m := range lifecycle.LastWrittenMitigations(d.Changes) {
 		if succeeds(m) {
 			heirs = append(heirs, m)
@@ -167,7 +168,7 @@ func successorsOf(d *decision.Decision, s *policy.State, old *policy.Mitigation)
 
 // inheritOffloads copies the offloads of the old mitigation to its successor, except for upstreams
 // at which the successor already has one. The successor must be an unshared copy.
-func inheritOffloads(s *policy.State, successor, old *policy.Mitigation, e policy.Entry) {
+func inheritOffloads(s *policy.State, successor, old *record.Mitigation, e policy.Entry) {
 	for _, o := range old.Offloads {
 		if _, has := successor.OffloadTo(o.Upstream); has {
 			continue
@@ -179,6 +180,6 @@ func inheritOffloads(s *policy.State, successor, old *policy.Mitigation, e polic
 		}
 		putOffload(s, successor, o, e)
 		text := fmt.Sprintf("the mitigation's rules replace those of M%d at %s", old.ID, o.Upstream)
-		successor.AddEvent(policy.Event{At: e.At, What: policy.EventOffloaded, By: e.By, Code: reason.Escalated, Text: text})
+		successor.AddEvent(record.Event{At: e.At, What: record.EventOffloaded, By: e.By, Code: reason.Escalated, Text: text})
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/lifecycle"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -30,7 +31,7 @@ func (p *providerPlan) mergeRules(request *Request) {
 		present := slices.DeleteFunc(slices.Clone(f.victims), func(v victim) bool {
 			m := p.plannedVersion(v.mitigation)
 			unfiltered := use.overQuota[m.ID] > 0 || lifecycle.OffloadStillSettling(m, p.load)
-			return m.Phase != policy.Active || !unfiltered || p.expectedLoadReduction(v) == 0 || p.isReportOutdated(m)
+			return m.Phase != record.Active || !unfiltered || p.expectedLoadReduction(v) == 0 || p.isReportOutdated(m)
 		})
 		exceedsQuota := slices.ContainsFunc(present, func(v victim) bool { return use.overQuota[v.mitigation.ID] > 0 })
 		largeWaves := slices.DeleteFunc(f.groupVictimsByStartTime(), func(wave []victim) bool {
@@ -61,37 +62,37 @@ func (p *providerPlan) carriesFlood(f *flood, request *Request) bool {
 			return seen
 		}
 	}
-	fillsAnother := func(l policy.LinkLoad) bool { return l.Upstream != name && p.s.Fills(l) }
+	fillsAnother := func(l record.LinkLoad) bool { return l.Upstream != name && p.s.Fills(l) }
 	offloadedElsewhere := func(v victim) bool {
-		return slices.ContainsFunc(v.mitigation.Offloads, func(o policy.Offload) bool { return o.Upstream != name })
+		return slices.ContainsFunc(v.mitigation.Offloads, func(o record.Offload) bool { return o.Upstream != name })
 	}
 	hasOtherCircuit := slices.ContainsFunc(request.Loads, fillsAnother) || slices.ContainsFunc(f.victims, offloadedElsewhere)
 	// The margin allows for the interval between two loads, and for the time that detection takes.
-	margin := p.load.Over + policy.LoadFreshness
+	margin := p.load.Over + record.LoadFreshness
 	beganAsItFilled := func(v victim) bool { return latestAttackStart(v.mitigation).Sub(p.load.Relieved).Abs() <= margin }
 	// A flood that has a merged rule at this provider has passed this test before.
 	return f.holder != nil || !hasOtherCircuit || slices.ContainsFunc(f.victims, beganAsItFilled)
 }
 
 // lastReported returns the time at which an attack of m was last reported.
-func (p *providerPlan) lastReported(m *policy.Mitigation) time.Time {
+func (p *providerPlan) lastReported(m *record.Mitigation) time.Time {
 	return laterOf(p.reportedAt[m.ID], latestAttackStart(m))
 }
 
 // isReportOutdated reports whether the last report for m says nothing about the present load, because it
 // is old, or because the circuit was not full well after it. A mitigation outlasts its flood, and
 // ordinary traffic can fill the circuit in that time.
-func (p *providerPlan) isReportOutdated(m *policy.Mitigation) bool {
+func (p *providerPlan) isReportOutdated(m *record.Mitigation) bool {
 	reported := p.lastReported(m)
 	relievedSince := p.load.Relieved.Add(-p.load.Over).Sub(reported) > reportedWithin
-	return relievedSince || p.e.At.Sub(reported) > policy.EscalationFreshness
+	return relievedSince || p.e.At.Sub(reported) > record.EscalationFreshness
 }
 
 // wasOutdatedWhenOffloaded reports whether the attack on v was no longer reported when the full
 // circuit caused its offload, so that it is no evidence of a moving flood.
 func (p *providerPlan) wasOutdatedWhenOffloaded(v victim) bool {
 	o, _ := p.plannedVersion(v.mitigation).OffloadTo(p.upstream.Name)
-	return o.Since.Sub(p.lastReported(v.mitigation)) > policy.EscalationFreshness
+	return o.Since.Sub(p.lastReported(v.mitigation)) > record.EscalationFreshness
 }
 
 // expectedLoadReduction returns the rate that the rule of v is expected to remove from the circuit. It is 0 if the
@@ -118,7 +119,7 @@ func (p *providerPlan) contributesToSaturation(victims []victim) bool {
 // addresses. It skips the matches that the leader has not yet checked against the baselines. The
 // rule has no destinations if nothing may be merged. The argument sent holds the parts of merged
 // rules that the provider has.
-func (p *providerPlan) bestMergedRule(f *flood, moving bool, baselines []policy.BaselineCheck, sent []policy.ProviderRule) (best policy.MergedRule) {
+func (p *providerPlan) bestMergedRule(f *flood, moving bool, baselines []record.BaselineCheck, sent []record.ProviderRule) (best record.MergedRule) {
 	blocks := f.candidatePrefixes(p.s, moving)
 	// A review of the rule considers the victims of all floods, and must reach the same result.
 	planned := offloadableVictims(p.s, p.upstream.Name)
@@ -131,7 +132,7 @@ func (p *providerPlan) bestMergedRule(f *flood, moving bool, baselines []policy.
 			continue
 		}
 		victims, _ := splitVictims(f.victims, match)
-		r := policy.MergedRule{Upstream: p.upstream.Name, Match: match, Destinations: blocks, Customers: customers, Moving: moving}
+		r := record.MergedRule{Upstream: p.upstream.Name, Match: match, Destinations: blocks, Customers: customers, Moving: moving}
 		r.Excluded = slices.Concat(f.previous.Excluded, p.customersWithRecentWithdrawal(match, victims))
 		selected, _ := splitVictims(planned, match)
 		r = restrictMergedRule(p.s, r, selected, p.e.At)
@@ -146,8 +147,8 @@ func (p *providerPlan) bestMergedRule(f *flood, moving bool, baselines []policy.
 
 // baselineEffects returns the effect of the match on the baseline of each of the customers. The
 // second result is false if the leader has not yet checked all of them.
-func (f *flood) baselineEffects(match flowspec.Match, ids []inventory.CustomerID, baselines []policy.BaselineCheck) ([]policy.Coverage, bool) {
-	known := map[inventory.CustomerID]policy.Coverage{}
+func (f *flood) baselineEffects(match flowspec.Match, ids []inventory.CustomerID, baselines []record.BaselineCheck) ([]record.Coverage, bool) {
+	known := map[inventory.CustomerID]record.Coverage{}
 	for _, check := range baselines {
 		if check.Match.Equal(match) {
 			for _, c := range check.Customers {
@@ -157,12 +158,12 @@ func (f *flood) baselineEffects(match flowspec.Match, ids []inventory.CustomerID
 	}
 	for _, c := range f.previous.Customers {
 		// A collector that fails during the attack must not shrink a rule that is in force.
-		lostBaseline := c.Baseline == policy.BaselineSpared && known[c.Customer].Baseline == policy.BaselineUnknown
+		lostBaseline := c.Baseline == record.BaselineSpared && known[c.Customer].Baseline == record.BaselineUnknown
 		if lostBaseline && !f.previous.Suspended && f.previous.Match.Equal(match) {
 			known[c.Customer] = c
 		}
 	}
-	var customers []policy.Coverage
+	var customers []record.Coverage
 	for _, id := range ids {
 		c, ok := known[id]
 		if !ok {
@@ -192,7 +193,7 @@ func (p *providerPlan) customersWithRecentWithdrawal(match flowspec.Match, victi
 // flood is moving, it shrinks each to the targets inside it, and drops those that would replace
 // only one rule. If the safeguards permit only some destinations, those that the provider already
 // has come first, and then those that remove the most traffic.
-func (p *providerPlan) chooseMergedDestinations(f *flood, r *policy.MergedRule, victims []victim, sent []policy.ProviderRule) []netip.Prefix {
+func (p *providerPlan) chooseMergedDestinations(f *flood, r *record.MergedRule, victims []victim, sent []record.ProviderRule) []netip.Prefix {
 	type ranked struct {
 		prefix netip.Prefix
 		sent   int // 1 if the provider has a part of the previous rule in the prefix
@@ -201,7 +202,7 @@ func (p *providerPlan) chooseMergedDestinations(f *flood, r *policy.MergedRule, 
 	var all []ranked
 	for _, prefix := range r.Destinations {
 		one := ranked{prefix: prefix}
-		isInPrefix := func(part policy.ProviderRule) bool {
+		isInPrefix := func(part record.ProviderRule) bool {
 			return part.Rule.Match.Reaches(prefix) && part.Merged.Match.Equal(f.previous.Match)
 		}
 		if slices.ContainsFunc(sent, isInPrefix) {
@@ -235,7 +236,7 @@ func (p *providerPlan) chooseMergedDestinations(f *flood, r *policy.MergedRule, 
 
 // storeMergedRule stores r in place of the flood's previous merged rule. A rule that is in force
 // keeps its holder. Otherwise the newest present victim becomes the holder, and a hold begins.
-func (p *providerPlan) storeMergedRule(f *flood, r policy.MergedRule, present []victim) {
+func (p *providerPlan) storeMergedRule(f *flood, r record.MergedRule, present []victim) {
 	m := f.holder
 	starts := m == nil || f.previous.Suspended
 	if starts {
@@ -248,7 +249,7 @@ func (p *providerPlan) storeMergedRule(f *flood, r policy.MergedRule, present []
 	holder := p.mutableCopy(m)
 	selected, _ := splitVictims(f.victims, r.Match)
 	for _, v := range selected {
-		covered := slices.ContainsFunc(r.Customers, func(c policy.Coverage) bool { return c.Customer == v.mitigation.Customer })
+		covered := slices.ContainsFunc(r.Customers, func(c record.Coverage) bool { return c.Customer == v.mitigation.Customer })
 		if !covered && v.mitigation.ID != holder.ID {
 			continue
 		}
@@ -281,18 +282,18 @@ func (p *providerPlan) holdLength(f *flood) time.Duration {
 
 // extendHold extends the hold of m, if it is offloaded, so that it lasts for the given time from
 // now. A merged rule would otherwise shrink or end with holds that began long before it.
-func (p *providerPlan) extendHold(m *policy.Mitigation, length time.Duration) {
+func (p *providerPlan) extendHold(m *record.Mitigation, length time.Duration) {
 	o, offloaded := p.plannedVersion(m).OffloadTo(p.upstream.Name)
 	if until := p.e.At.Add(length); offloaded && !o.Lifted && o.Hold.Until.Before(until) {
-		o.Hold = policy.Hold{For: max(o.Hold.For, length), Until: until}
+		o.Hold = record.Hold{For: max(o.Hold.For, length), Until: until}
 		putOffload(p.s, p.mutableCopy(m), o, p.e)
 	}
 }
 
 // removeMergedRule removes the merged rule with the upstream and match of r from m, which must be
 // an unshared copy.
-func removeMergedRule(m *policy.Mitigation, r *policy.MergedRule) {
-	var others []policy.MergedRule
+func removeMergedRule(m *record.Mitigation, r *record.MergedRule) {
+	var others []record.MergedRule
 	for _, other := range m.Merged {
 		if other.Upstream != r.Upstream || !other.Match.Equal(r.Match) {
 			others = append(others, other)
@@ -302,8 +303,8 @@ func removeMergedRule(m *policy.Mitigation, r *policy.MergedRule) {
 }
 
 // putMergedRule stores r in m, which must be an unshared copy, and adds the text to its history.
-func putMergedRule(m *policy.Mitigation, r policy.MergedRule, text string, e policy.Entry) {
+func putMergedRule(m *record.Mitigation, r record.MergedRule, text string, e policy.Entry) {
 	removeMergedRule(m, &r)
 	m.Merged = append(m.Merged, r)
-	m.AddEvent(policy.Event{At: e.At, What: policy.EventOffloaded, By: e.By, Code: reason.Escalated, Text: text})
+	m.AddEvent(record.Event{At: e.At, What: record.EventOffloaded, By: e.By, Code: reason.Escalated, Text: text})
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/lifecycle"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 const (
@@ -39,10 +40,10 @@ const (
 // advances the holds and probes of earlier offloads. The leader submits it once a second, before it
 // escalates.
 type Request struct {
-	Reports []policy.AttackReport `level:"6"`
-	Loads   []policy.LinkLoad     `level:"6"`
+	Reports []record.AttackReport `level:"6"`
+	Loads   []record.LinkLoad     `level:"6"`
 	// Baselines holds the results of the checks that WantedBaselineChecks asks for.
-	Baselines []policy.BaselineCheck `level:"8"`
+	Baselines []record.BaselineCheck `level:"8"`
 }
 
 // IsRequest marks the type as a request.
@@ -50,10 +51,10 @@ func (*Request) IsRequest() {}
 
 // FillsFilteringUpstream reports whether l is a recent load, from a source that is not quarantined,
 // that saturates the circuit of a provider that accepts FlowSpec.
-func FillsFilteringUpstream(s *policy.State, l policy.LinkLoad, now time.Time) bool {
+func FillsFilteringUpstream(s *policy.State, l record.LinkLoad, now time.Time) bool {
 	u, known := s.Upstream(l.Upstream)
 	acceptsFlowSpec := known && len(u.FlowSpec) > 0
-	fresh := now.Sub(l.At) <= policy.LoadFreshness
+	fresh := now.Sub(l.At) <= record.LoadFreshness
 	if !acceptsFlowSpec || !fresh {
 		return false
 	}
@@ -66,7 +67,7 @@ func Decide(s *policy.State, r *Request, e policy.Entry) decision.Decision {
 	rates := attackRatesOf(s, r.Reports)
 	for m := range s.Offloaded() {
 		if next := advanceOffloads(s, m, rates[m.ID], e); next != nil {
-			lifecycle.UpdateMitigations(&d, []*policy.Mitigation{next})
+			lifecycle.UpdateMitigations(&d, []*record.Mitigation{next})
 		}
 	}
 	var asked []string
@@ -87,15 +88,15 @@ func Decide(s *policy.State, r *Request, e policy.Entry) decision.Decision {
 	for _, m := range d.Mitigations {
 		d.Changes = append(d.Changes, &policy.PutMitigation{Mitigation: m})
 	}
-	text := reason.List(d.Mitigations, func(m *policy.Mitigation) string {
+	text := reason.List(d.Mitigations, func(m *record.Mitigation) string {
 		return fmt.Sprintf("M%d is filtered by %s", m.ID, cmp.Or(strings.Join(m.OffloadedTo(), " and "), "no provider"))
 	})
-	d.Verdict = policy.Verdict{Kind: policy.Mitigated, Reason: reason.Reason{Code: reason.Escalated, Text: text}}
+	d.Verdict = record.Verdict{Kind: record.Mitigated, Reason: reason.Reason{Code: reason.Escalated, Text: text}}
 	return d
 }
 
 // offloadToProvider adds to d the mitigations whose rules change at the provider of a full circuit.
-func offloadToProvider(d *decision.Decision, s *policy.State, r *Request, load policy.LinkLoad, rates attackRates, e policy.Entry) {
+func offloadToProvider(d *decision.Decision, s *policy.State, r *Request, load record.LinkLoad, rates attackRates, e policy.Entry) {
 	u, _ := s.Upstream(load.Upstream)
 	plan := newProviderPlan(s, load, r.Reports, d.Mitigations, e)
 	link := &lifecycle.FullCircuit{LinkLoad: load, Provider: u}
@@ -110,7 +111,7 @@ func offloadToProvider(d *decision.Decision, s *policy.State, r *Request, load p
 		m := withOffload(s, latestVersion(plan.changed, c.mitigation), u.Name, c.relief, e)
 		o, _ := m.OffloadTo(u.Name)
 		text := fmt.Sprintf("%s is asked to enforce the mitigation's rules until %s: %s", u.Name, o.Hold.Until.UTC().Format(time.RFC3339), link)
-		m.AddEvent(policy.Event{At: e.At, What: policy.EventOffloaded, By: e.By, Code: reason.Escalated, Text: text})
+		m.AddEvent(record.Event{At: e.At, What: record.EventOffloaded, By: e.By, Code: reason.Escalated, Text: text})
 		plan.trials = append(plan.trials, m)
 	}
 	plan.mergeRules(r)
@@ -122,8 +123,8 @@ func offloadToProvider(d *decision.Decision, s *policy.State, r *Request, load p
 }
 
 // latestVersion returns the record in changed that has the ID of m, or m if there is none.
-func latestVersion(changed []*policy.Mitigation, m *policy.Mitigation) *policy.Mitigation {
-	if i := slices.IndexFunc(changed, func(o *policy.Mitigation) bool { return o.ID == m.ID }); i >= 0 {
+func latestVersion(changed []*record.Mitigation, m *record.Mitigation) *record.Mitigation {
+	if i := slices.IndexFunc(changed, func(o *record.Mitigation) bool { return o.ID == m.ID }); i >= 0 {
 		return changed[i]
 	}
 	return m
@@ -132,13 +133,13 @@ func latestVersion(changed []*policy.Mitigation, m *policy.Mitigation) *policy.M
 // offloadStricterMitigations offloads stricter mitigations to the same providers as the given rate
 // limit, if their floods would otherwise use up that limit. The provider's rate limit caps those
 // floods, so they never fill the circuit and would not be offloaded by themselves.
-func offloadStricterMitigations(d *decision.Decision, s *policy.State, limit *policy.Mitigation, rates attackRates, e policy.Entry) {
+func offloadStricterMitigations(d *decision.Decision, s *policy.State, limit *record.Mitigation, rates attackRates, e policy.Entry) {
 	step := limit.OffloadableStep()
 	if step == nil || step.Action.Holds() != attack.HoldSome {
 		return
 	}
 	needed := func(rule flowspec.Rule) bool {
-		return slices.ContainsFunc(step.Rules, func(own flowspec.Rule) bool { return policy.LimitNeeds(&own, &rule) })
+		return slices.ContainsFunc(step.Rules, func(own flowspec.Rule) bool { return record.LimitNeeds(&own, &rule) })
 	}
 	for near := range s.ActiveNear(limit.Customer, limit.Cut.Pieces, true) {
 		for _, o := range limit.Offloads {
@@ -149,34 +150,34 @@ func offloadStricterMitigations(d *decision.Decision, s *policy.State, limit *po
 			next := *m
 			putOffload(s, &next, o, e)
 			text := fmt.Sprintf("%s is asked to enforce the mitigation's rules, so that the flood does not use up the rate limit of M%d", o.Upstream, limit.ID)
-			next.AddEvent(policy.Event{At: e.At, What: policy.EventOffloaded, By: e.By, Code: reason.Escalated, Text: text})
-			lifecycle.UpdateMitigations(d, []*policy.Mitigation{&next})
+			next.AddEvent(record.Event{At: e.At, What: record.EventOffloaded, By: e.By, Code: reason.Escalated, Text: text})
+			lifecycle.UpdateMitigations(d, []*record.Mitigation{&next})
 		}
 	}
 }
 
 // mayOffload reports whether the rules of m may be newly offloaded to the upstream. A mitigation
 // that a customer started never uses the provider's quota.
-func mayOffload(s *policy.State, m *policy.Mitigation, upstream string, rates attackRates, e policy.Entry) bool {
-	running := m.Phase == policy.Active && m.Expires.After(e.At)
+func mayOffload(s *policy.State, m *record.Mitigation, upstream string, rates attackRates, e policy.Entry) bool {
+	running := m.Phase == record.Active && m.Expires.After(e.At)
 	if m.OffloadableStep() == nil || !running || slices.Contains(m.OffloadedTo(), upstream) {
 		return false
 	}
 	_, reported := rates[m.ID]
 	live := reported || !s.InObserveMode(m)
-	liveFromPolicy := m.Origin == policy.FromPolicy && live
+	liveFromPolicy := m.Origin == record.FromPolicy && live
 	automatic := liveFromPolicy && lifecycle.HasUnquarantinedSource(m, s, e.At) && lifecycle.CheckOptOut(m, s).Code == ""
-	return automatic || m.Precedence() == policy.FromOperator
+	return automatic || m.Precedence() == record.FromOperator
 }
 
 // attackRates maps each mitigation to an upper bound on the total rate of its attacks. The rate is
 // 0 if unknown.
-type attackRates map[policy.MitigationID]flowspec.BytesPerSecond
+type attackRates map[record.MitigationID]flowspec.BytesPerSecond
 
 // attackRatesOf estimates the total attack rate of each reported mitigation. A report carries only
 // the rate of the largest attack. That rate is multiplied by the highest number of attacks that any
 // one detector reports. Other detectors see the same traffic, so their attacks are not added.
-func attackRatesOf(s *policy.State, reports []policy.AttackReport) attackRates {
+func attackRatesOf(s *policy.State, reports []record.AttackReport) attackRates {
 	rates := attackRates{}
 	for _, r := range reports {
 		m, known := s.Mitigation(r.ID)
@@ -196,12 +197,12 @@ func attackRatesOf(s *policy.State, reports []policy.AttackReport) attackRates {
 
 // offloadRelief returns the rate that the offloadable rules of m drop from an attack of the given
 // rate.
-func offloadRelief(m *policy.Mitigation, rate flowspec.BytesPerSecond) flowspec.BytesPerSecond {
+func offloadRelief(m *record.Mitigation, rate flowspec.BytesPerSecond) flowspec.BytesPerSecond {
 	return max(rate-m.OffloadableStep().Action.Rate, 0)
 }
 
 type offloadCandidate struct {
-	mitigation *policy.Mitigation
+	mitigation *record.Mitigation
 	relief     flowspec.BytesPerSecond
 }
 

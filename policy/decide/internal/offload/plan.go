@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/lifecycle"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -23,28 +24,28 @@ const reportedWithin = 15 * time.Second
 type providerPlan struct {
 	s        *policy.State
 	upstream *inventory.Upstream
-	load     policy.LinkLoad
+	load     record.LinkLoad
 	e        policy.Entry
 	// changed holds unshared copies of the mitigations that the decision changes in any case.
-	changed []*policy.Mitigation
+	changed []*record.Mitigation
 	// trials holds copies of further mitigations with a new offload. A trial is stored only if the
 	// provider gets at least one of its rules. It overrides an entry of changed with the same ID.
-	trials []*policy.Mitigation
+	trials []*record.Mitigation
 	// merging is true for the mitigations that gain or lose a merged rule, or on which one depends.
-	merging map[policy.MitigationID]bool
+	merging map[record.MitigationID]bool
 	// reportedAt holds the time of the latest report for each mitigation that has one.
-	reportedAt map[policy.MitigationID]time.Time
+	reportedAt map[record.MitigationID]time.Time
 	// lastOffload is the time of the provider's latest offload before this decision.
 	lastOffload time.Time
 }
 
 // newProviderPlan returns a plan for the provider whose circuit the load fills. The argument
 // changed holds the mitigations that the decision has changed so far.
-func newProviderPlan(s *policy.State, load policy.LinkLoad, reports []policy.AttackReport, changed []*policy.Mitigation, e policy.Entry) *providerPlan {
+func newProviderPlan(s *policy.State, load record.LinkLoad, reports []record.AttackReport, changed []*record.Mitigation, e policy.Entry) *providerPlan {
 	u, _ := s.Upstream(load.Upstream)
 	p := &providerPlan{
 		s: s, upstream: u, load: load, e: e, changed: changed,
-		merging: map[policy.MitigationID]bool{}, reportedAt: map[policy.MitigationID]time.Time{},
+		merging: map[record.MitigationID]bool{}, reportedAt: map[record.MitigationID]time.Time{},
 	}
 	for _, r := range reports {
 		p.reportedAt[r.ID] = r.At
@@ -64,12 +65,12 @@ func laterOf(a, b time.Time) time.Time {
 }
 
 // plannedVersion returns m with the changes that are planned so far.
-func (p *providerPlan) plannedVersion(m *policy.Mitigation) *policy.Mitigation {
+func (p *providerPlan) plannedVersion(m *record.Mitigation) *record.Mitigation {
 	return latestVersion(p.trials, latestVersion(p.changed, m))
 }
 
 // mutableCopy returns the planned version of m as an unshared copy.
-func (p *providerPlan) mutableCopy(m *policy.Mitigation) *policy.Mitigation {
+func (p *providerPlan) mutableCopy(m *record.Mitigation) *record.Mitigation {
 	if stored, _ := p.s.Mitigation(m.ID); p.plannedVersion(stored) == stored {
 		p.changed = append(p.changed, new(*stored))
 	}
@@ -78,14 +79,14 @@ func (p *providerPlan) mutableCopy(m *policy.Mitigation) *policy.Mitigation {
 
 // quotaUse describes how the rules of mitigations fit into the quotas of a provider's routers.
 type quotaUse struct {
-	placed    map[policy.MitigationID]bool // true if a rule is sent, by itself or merged
-	overQuota map[policy.MitigationID]int  // number of own rules for which there is no room
-	parts     []policy.ProviderRule        // the parts of merged rules that are sent
+	placed    map[record.MitigationID]bool // true if a rule is sent, by itself or merged
+	overQuota map[record.MitigationID]int  // number of own rules for which there is no room
+	parts     []record.ProviderRule        // the parts of merged rules that are sent
 }
 
 // quotaUse returns the use of the quota with the planned changes and the given further ones.
-func (p *providerPlan) quotaUse(further ...*policy.Mitigation) quotaUse {
-	use := quotaUse{placed: map[policy.MitigationID]bool{}, overQuota: map[policy.MitigationID]int{}}
+func (p *providerPlan) quotaUse(further ...*record.Mitigation) quotaUse {
+	use := quotaUse{placed: map[record.MitigationID]bool{}, overQuota: map[record.MitigationID]int{}}
 	for _, router := range p.s.ProviderRouters(p.upstream) {
 		for _, rule := range p.s.ProviderRules(router, slices.Concat(p.changed, p.trials, further)...) {
 			for _, id := range rule.Replaces {
@@ -107,12 +108,12 @@ func (p *providerPlan) quotaUse(further ...*policy.Mitigation) quotaUse {
 
 // acceptedCandidates returns the trials that a changed merged rule needs, and further ones of which the
 // provider gets at least one rule, until there are maxOffloads.
-func (p *providerPlan) acceptedCandidates() []*policy.Mitigation {
+func (p *providerPlan) acceptedCandidates() []*record.Mitigation {
 	if len(p.trials) == 0 {
 		return nil
 	}
 	placed := p.quotaUse().placed
-	var accepted []*policy.Mitigation
+	var accepted []*record.Mitigation
 	for _, m := range p.trials {
 		if p.merging[m.ID] || (placed[m.ID] && len(accepted) < maxOffloads) {
 			accepted = append(accepted, m)
@@ -131,7 +132,7 @@ func (p *providerPlan) freeQuotaForNewVictims() {
 	// exchange all of its rules whenever one more victim is detected.
 	probes := p.formerVictims()
 	newcomers := *p
-	newcomers.trials = slices.DeleteFunc(slices.Clone(p.trials), func(m *policy.Mitigation) bool {
+	newcomers.trials = slices.DeleteFunc(slices.Clone(p.trials), func(m *record.Mitigation) bool {
 		return len(probes) == 0 || !p.attackBeganAfterOffload(m, probes[0])
 	})
 	for _, m := range newcomers.trials {
@@ -139,11 +140,11 @@ func (p *providerPlan) freeQuotaForNewVictims() {
 		hasRate = hasRate || o.Relief > 0
 		newest = laterOf(newest, latestAttackStart(m))
 	}
-	isFormer := map[policy.MitigationID]bool{}
+	isFormer := map[record.MitigationID]bool{}
 	for _, m := range probes {
 		isFormer[m.ID] = true
 	}
-	probes = slices.DeleteFunc(probes, func(m *policy.Mitigation) bool {
+	probes = slices.DeleteFunc(probes, func(m *record.Mitigation) bool {
 		o, _ := m.OffloadTo(p.upstream.Name)
 		return !newest.After(o.Since.Add(waveLength)) || (o.Relief > 0 && !hasRate)
 	})
@@ -171,7 +172,7 @@ func (p *providerPlan) freeQuotaForNewVictims() {
 // moving floods need to cover the most addresses. The narrow rules of former victims would otherwise
 // take the quota from the wide parts in which the next victims are. A victim is spared if the
 // circuit has not had room since its offload, or if its flood has returned in an earlier probe.
-func (p *providerPlan) withRoomForMovingRules(chosen, others []*policy.Mitigation) []*policy.Mitigation {
+func (p *providerPlan) withRoomForMovingRules(chosen, others []*record.Mitigation) []*record.Mitigation {
 	var moving []flowspec.Match
 	for _, r := range p.s.MergedRules() {
 		if r.Moving && r.Upstream == p.upstream.Name {
@@ -204,19 +205,19 @@ func (p *providerPlan) withRoomForMovingRules(chosen, others []*policy.Mitigatio
 }
 
 // isVictimOf reports whether the match selects the flood that one of the rules of m acts on.
-func isVictimOf(m *policy.Mitigation, match flowspec.Match) bool {
-	return slices.ContainsFunc(m.OffloadableRules(), func(r flowspec.Rule) bool { return policy.MostlyCovers(match, r.Match) })
+func isVictimOf(m *record.Mitigation, match flowspec.Match) bool {
+	return slices.ContainsFunc(m.OffloadableRules(), func(r flowspec.Rule) bool { return record.MostlyCovers(match, r.Match) })
 }
 
 // sortMergedVictimsLast moves the victims of merged rules to the end of the probes, those of the
 // narrowest part first. A part ranks by its offloaded victims, so it loses its place in the quota
 // with them. If the plan's trials are only further victims of a flood that does not move, that
 // flood evidently continues, and its merged victims are removed from the probes.
-func (p *providerPlan) sortMergedVictimsLast(probes []*policy.Mitigation) []*policy.Mitigation {
-	width := map[policy.MitigationID]float64{}
-	continues := map[policy.MitigationID]bool{}
+func (p *providerPlan) sortMergedVictimsLast(probes []*record.Mitigation) []*record.Mitigation {
+	width := map[record.MitigationID]float64{}
+	continues := map[record.MitigationID]bool{}
 	for _, part := range p.quotaUse().parts {
-		isOtherFlood := func(m *policy.Mitigation) bool { return !isVictimOf(m, part.Merged.Match) }
+		isOtherFlood := func(m *record.Mitigation) bool { return !isVictimOf(m, part.Merged.Match) }
 		steady := !part.Merged.Moving && !slices.ContainsFunc(p.trials, isOtherFlood)
 		destination, _ := part.Rule.Match.Destination()
 		for _, id := range part.Replaces {
@@ -224,24 +225,24 @@ func (p *providerPlan) sortMergedVictimsLast(probes []*policy.Mitigation) []*pol
 			continues[id] = continues[id] || steady
 		}
 	}
-	probes = slices.DeleteFunc(probes, func(m *policy.Mitigation) bool { return continues[m.ID] })
-	slices.SortStableFunc(probes, func(a, b *policy.Mitigation) int { return cmp.Compare(width[a.ID], width[b.ID]) })
+	probes = slices.DeleteFunc(probes, func(m *record.Mitigation) bool { return continues[m.ID] })
+	slices.SortStableFunc(probes, func(a, b *record.Mitigation) int { return cmp.Compare(width[a.ID], width[b.ID]) })
 	return probes
 }
 
 // probeStart returns the time at which the suspended offload o was withdrawn from the provider.
-func probeStart(o policy.Offload) time.Time { return o.Hold.Until.Add(-policy.ProbeTime) }
+func probeStart(o record.Offload) time.Time { return o.Hold.Until.Add(-record.ProbeTime) }
 
 // wasDisplaced reports whether o was suspended before the end of its hold, to make room for a newer
 // victim.
-func wasDisplaced(o policy.Offload) bool {
+func wasDisplaced(o record.Offload) bool {
 	return o.Lifted && probeStart(o).Before(o.Since.Add(o.Hold.For))
 }
 
 // floodMayContinue reports whether there is a sign that the flood of the displaced mitigation m
 // continues. One sign is a new report. Some detectors report an attack only once, so another is a
 // circuit that stays full, unless a flood that has moved on explains that.
-func (p *providerPlan) floodMayContinue(m *policy.Mitigation) bool {
+func (p *providerPlan) floodMayContinue(m *record.Mitigation) bool {
 	o, _ := m.OffloadTo(p.upstream.Name)
 	displacedAt := probeStart(o)
 	if p.reportedAt[m.ID].After(displacedAt) {
@@ -255,11 +256,11 @@ func (p *providerPlan) floodMayContinue(m *policy.Mitigation) bool {
 
 // attackBeganAfterOffload reports whether the attack of the trial began after the mitigation former was
 // offloaded. That is not the case for a flood that merely became visible again in a probe.
-func (p *providerPlan) attackBeganAfterOffload(trial, former *policy.Mitigation) bool {
+func (p *providerPlan) attackBeganAfterOffload(trial, former *record.Mitigation) bool {
 	began := latestAttackStart(trial)
 	stored, _ := p.s.Mitigation(trial.ID)
 	if probe, ok := latestVersion(p.changed, stored).OffloadTo(p.upstream.Name); ok {
-		if began.Before(probeStart(probe).Add(policy.OffloadSettles)) {
+		if began.Before(probeStart(probe).Add(record.OffloadSettles)) {
 			return false
 		}
 	}
@@ -271,25 +272,25 @@ func (p *providerPlan) attackBeganAfterOffload(trial, former *policy.Mitigation)
 // attacks are no longer reported, the oldest offload first. Each is a copy in which the offload is
 // suspended for a probe. The holder of a merged rule is omitted, because the probe would withdraw
 // that rule too.
-func (p *providerPlan) formerVictims() []*policy.Mitigation {
-	var probes []*policy.Mitigation
-	since := map[policy.MitigationID]time.Time{}
+func (p *providerPlan) formerVictims() []*record.Mitigation {
+	var probes []*record.Mitigation
+	since := map[record.MitigationID]time.Time{}
 	for stored := range p.s.Offloaded() {
 		m := *p.plannedVersion(stored)
 		o, offloaded := m.OffloadTo(p.upstream.Name)
-		holdsMergedRule := slices.ContainsFunc(m.Merged, func(r policy.MergedRule) bool { return r.Upstream == o.Upstream && !r.Suspended })
+		holdsMergedRule := slices.ContainsFunc(m.Merged, func(r record.MergedRule) bool { return r.Upstream == o.Upstream && !r.Suspended })
 		reported := p.e.At.Sub(p.reportedAt[m.ID]) <= reportedWithin
-		if !offloaded || o.Lifted || !o.Since.Before(p.e.At) || m.Origin != policy.FromPolicy || reported || holdsMergedRule {
+		if !offloaded || o.Lifted || !o.Since.Before(p.e.At) || m.Origin != record.FromPolicy || reported || holdsMergedRule {
 			continue
 		}
 		o.Lifted = true
-		o.Hold.Until = p.e.At.Add(policy.ProbeTime)
+		o.Hold.Until = p.e.At.Add(record.ProbeTime)
 		putOffload(p.s, &m, o, p.e)
 		text := fmt.Sprintf("the mitigation's rules are withdrawn from %s to free quota for a newer attack: they return if the earlier flood continues", o.Upstream)
-		m.AddEvent(policy.Event{At: p.e.At, What: policy.EventOffloaded, By: p.e.By, Code: reason.Probe, Text: text})
+		m.AddEvent(record.Event{At: p.e.At, What: record.EventOffloaded, By: p.e.By, Code: reason.Probe, Text: text})
 		probes = append(probes, &m)
 		since[m.ID] = o.Since
 	}
-	slices.SortStableFunc(probes, func(a, b *policy.Mitigation) int { return since[a.ID].Compare(since[b.ID]) })
+	slices.SortStableFunc(probes, func(a, b *record.Mitigation) int { return since[a.ID].Compare(since[b.ID]) })
 	return probes
 }

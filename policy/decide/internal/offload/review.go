@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/manual"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // ReviewMergedRules adds to d the changes that keep the merged rules within what is permitted after
@@ -20,7 +21,7 @@ import (
 // never widens a rule.
 func ReviewMergedRules(d *decision.Decision, s *policy.State, request decision.Request, e policy.Entry) {
 	var withdrawnFor inventory.CustomerID
-	if r, ok := request.(*manual.WithdrawAllRequest); ok && (d.Verdict.Kind == policy.Ended || d.Verdict.Kind == policy.Observed) {
+	if r, ok := request.(*manual.WithdrawAllRequest); ok && (d.Verdict.Kind == record.Ended || d.Verdict.Kind == record.Observed) {
 		withdrawnFor = r.Customer
 	}
 	if s.OffloadedCount() == 0 || (withdrawnFor == "" && !mayAffectMergedRules(s, d.Changes)) {
@@ -50,15 +51,15 @@ func ReviewMergedRules(d *decision.Decision, s *policy.State, request decision.R
 			d.Plan.Narrowed = append(slices.Clip(d.Plan.Narrowed), m.ID)
 		}
 	}
-	if d.Verdict.Kind == policy.Observed && withdrawnFor != "" && len(review.changed) > 0 {
-		d.Verdict = policy.Verdict{Kind: policy.Ended, Reason: reason.Withdrawn.Textf("merged rules at providers no longer cover customer %s", withdrawnFor)}
+	if d.Verdict.Kind == record.Observed && withdrawnFor != "" && len(review.changed) > 0 {
+		d.Verdict = record.Verdict{Kind: record.Ended, Reason: reason.Withdrawn.Textf("merged rules at providers no longer cover customer %s", withdrawnFor)}
 	}
 }
 
 // mayAffectMergedRules reports whether the changes concern the inventory, the exceptions, the
 // detection modes, a withdrawal or an offloaded mitigation.
 func mayAffectMergedRules(s *policy.State, changes []policy.Change) bool {
-	isOffloaded := func(id policy.MitigationID) bool {
+	isOffloaded := func(id record.MitigationID) bool {
 		m, ok := s.Mitigation(id)
 		return ok && len(m.Offloads) > 0
 	}
@@ -69,7 +70,7 @@ func mayAffectMergedRules(s *policy.State, changes []policy.Change) bool {
 		case *policy.PutMitigation:
 			return isOffloaded(c.Mitigation.ID)
 		case *policy.EndMitigation:
-			return c.Cause == policy.EndWithdrawn || isOffloaded(c.ID)
+			return c.Cause == record.EndWithdrawn || isOffloaded(c.ID)
 		}
 		return false
 	})
@@ -78,15 +79,15 @@ func mayAffectMergedRules(s *policy.State, changes []policy.Change) bool {
 // mergedRuleReview holds the state of Decision.ReviewMergedRules.
 type mergedRuleReview struct {
 	after *policy.State        // the state with the decision's changes
-	ended []*policy.Mitigation // includes the mitigations that the decision withdraws
+	ended []*record.Mitigation // includes the mitigations that the decision withdraws
 	// withdrawnFor is the customer for which the decision withdraws everything, if any.
 	withdrawnFor inventory.CustomerID
 	e            policy.Entry
-	changed      []*policy.Mitigation // unshared copies of the holders that the review changes
+	changed      []*record.Mitigation // unshared copies of the holders that the review changes
 }
 
 // mutableCopy returns an unshared copy of m that the review will store.
-func (v *mergedRuleReview) mutableCopy(m *policy.Mitigation) *policy.Mitigation {
+func (v *mergedRuleReview) mutableCopy(m *record.Mitigation) *record.Mitigation {
 	if !slices.Contains(lifecycle.IdsOf(v.changed), m.ID) {
 		v.changed = append(v.changed, new(*m))
 	}
@@ -96,12 +97,12 @@ func (v *mergedRuleReview) mutableCopy(m *policy.Mitigation) *policy.Mitigation 
 // reviewRule narrows a merged rule that the mitigation with the given ID held before the decision.
 // If that mitigation has ended or is no longer offloaded, the victim with the longest hold takes
 // the rule over. If there is no such victim, or nothing may be covered, the rule is suspended.
-func (v *mergedRuleReview) reviewRule(id policy.MitigationID, before *policy.MergedRule) {
+func (v *mergedRuleReview) reviewRule(id record.MitigationID, before *record.MergedRule) {
 	holder, known := v.after.Mitigation(id)
 	if !known {
 		return
 	}
-	i := slices.IndexFunc(holder.Merged, func(r policy.MergedRule) bool { return r.Upstream == before.Upstream && r.Match.Equal(before.Match) })
+	i := slices.IndexFunc(holder.Merged, func(r record.MergedRule) bool { return r.Upstream == before.Upstream && r.Match.Equal(before.Match) })
 	if i < 0 {
 		return // The decision has replaced the rule.
 	}
@@ -134,10 +135,10 @@ func (v *mergedRuleReview) reviewRule(id policy.MitigationID, before *policy.Mer
 
 // excludedCustomers returns r.Excluded together with the covered customers for which the decision
 // withdraws a mitigation of the same traffic, or withdraws everything.
-func (v *mergedRuleReview) excludedCustomers(r *policy.MergedRule) []inventory.CustomerID {
+func (v *mergedRuleReview) excludedCustomers(r *record.MergedRule) []inventory.CustomerID {
 	excluded := slices.Clip(r.Excluded)
 	for _, c := range r.Customers {
-		withdrawn := func(m *policy.Mitigation) bool { return m.Customer == c.Customer && wasWithdrawnForMatch(m, r.Match) }
+		withdrawn := func(m *record.Mitigation) bool { return m.Customer == c.Customer && wasWithdrawnForMatch(m, r.Match) }
 		if c.Customer == v.withdrawnFor || slices.ContainsFunc(v.ended, withdrawn) {
 			excluded = append(excluded, c.Customer)
 		}
@@ -148,9 +149,9 @@ func (v *mergedRuleReview) excludedCustomers(r *policy.MergedRule) []inventory.C
 // nextMergedRuleHolder returns the mitigation that should store the merged rule for the victims. That is the
 // present holder if it is still offloaded to the upstream, and otherwise the offloaded victim whose
 // hold ends last. It returns nil if no victim is offloaded.
-func nextMergedRuleHolder(victims []victim, upstream string, holder policy.MitigationID) *policy.Mitigation {
-	var best *policy.Mitigation
-	var bestHold policy.Hold
+func nextMergedRuleHolder(victims []victim, upstream string, holder record.MitigationID) *record.Mitigation {
+	var best *record.Mitigation
+	var bestHold record.Hold
 	for _, v := range victims {
 		o, offloaded := v.mitigation.OffloadTo(upstream)
 		switch {

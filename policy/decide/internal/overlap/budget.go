@@ -7,6 +7,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide/internal/lifecycle"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // overlapBudget reserves router capacity for the routes that are added to resolve overlaps.
@@ -49,7 +50,7 @@ func (b *overlapBudget) rollback(checkpoint int) {
 // every router that receives o. On failure it reserves nothing and returns a description of the
 // problem. If admitted is true, the rules have already passed admission, so they may use the
 // capacity that is reserved for operators.
-func (b *overlapBudget) reserveCapacity(o policy.Claim, matches []flowspec.Match, admitted bool) (problem string) {
+func (b *overlapBudget) reserveCapacity(o record.Claim, matches []flowspec.Match, admitted bool) (problem string) {
 	mark := b.checkpoint()
 	for _, m := range matches {
 		problem = b.reserveRule(o.Mitigation, flowspec.Rule{Match: m, Actions: o.Rule.Actions}, admitted)
@@ -64,7 +65,7 @@ func (b *overlapBudget) reserveCapacity(o policy.Claim, matches []flowspec.Match
 // reserveRule reserves capacity for one rule on every router that receives m and does not have the
 // route yet. It returns a description of the problem if a router lacks capacity or cannot enforce
 // the rule.
-func (b *overlapBudget) reserveRule(m *policy.Mitigation, rule flowspec.Rule, admitted bool) (problem string) {
+func (b *overlapBudget) reserveRule(m *record.Mitigation, rule flowspec.Rule, admitted bool) (problem string) {
 	exceeds := func(used, stop int) bool {
 		mayUseOperatorShare := admitted || b.useOperatorShare
 		return used > stop || !mayUseOperatorShare && used > stop-b.S.Safeguards().Kept(stop)
@@ -83,7 +84,7 @@ func (b *overlapBudget) reserveRule(m *policy.Mitigation, rule flowspec.Rule, ad
 		if room.EntriesStop > 0 {
 			k.entries = prof.Price(rule).Entries
 		}
-		if b.reserved[k] || slices.ContainsFunc(claims, func(o policy.Claim) bool { return o.ForGroup(r.Group) }) {
+		if b.reserved[k] || slices.ContainsFunc(claims, func(o record.Claim) bool { return o.ForGroup(r.Group) }) {
 			continue
 		}
 		if exceeds(room.Routes+1, room.RoutesStop) || room.EntriesStop > 0 && exceeds(room.Entries+k.entries, room.EntriesStop) {

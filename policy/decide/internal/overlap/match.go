@@ -6,15 +6,15 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide/internal/lifecycle"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
 // overlapMatches returns alternative sets of matches, cheapest first, for applying the stronger
 // rule's action to the packets that both rules match. In each set, the matches lie within the
 // stronger rule, together cover all of the shared packets, and do not sort after the weaker rule.
-func overlapMatches(weak, strong policy.Claim) [][]flowspec.Match {
+func overlapMatches(weak, strong record.Claim) [][]flowspec.Match {
 	w, s := weak.Rule.Match, strong.Rule.Match
 	dst, _ := w.Destination()
 	wide := narrowedTo(s, flowspec.Destination(dst))

@@ -15,6 +15,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/signal"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -33,15 +34,15 @@ type composer struct {
 	endsMitigation bool
 	// rules holds the rules of all mitigations, by destination. When the overlaps at a destination
 	// are resolved, its suppressed rules are removed.
-	rules    map[netip.Prefix][]policy.Claim
-	overlaps map[policy.MitigationID][]policy.Overlap // the result, by mitigation
+	rules    map[netip.Prefix][]record.Claim
+	overlaps map[record.MitigationID][]record.Overlap // the result, by mitigation
 
 	// unorderedRouters holds the routers that do not apply overlapping rules in the standard order,
 	// according to their profile.
 	unorderedRouters []*inventory.Router
 	// excluded holds the rules that are suppressed because they overlap another rule at one of the
 	// unorderedRouters.
-	excluded map[*flowspec.Rule]policy.Overlap
+	excluded map[*flowspec.Rule]record.Overlap
 }
 
 // WithOverlapsResolved resolves the overlaps between mitigations at the destinations that d affects, and
@@ -96,11 +97,11 @@ func affectedDestinations(s *policy.State, changes []policy.Change) []netip.Pref
 	var region []netip.Prefix
 	all, overlapping := false, false
 	puts := 0
-	touch := func(m *policy.Mitigation) {
+	touch := func(m *record.Mitigation) {
 		if step := lifecycle.AnnouncedFlowSpecStep(m); step != nil {
 			region = append(region, step.Cut.Pieces...)
 			overlapping = overlapping || len(m.Overlaps) > 0 ||
-				slices.ContainsFunc(s.Overlapping(step.Cut.Pieces), func(id policy.MitigationID) bool { return id != m.ID })
+				slices.ContainsFunc(s.Overlapping(step.Cut.Pieces), func(id record.MitigationID) bool { return id != m.ID })
 		}
 	}
 	for _, change := range changes {
@@ -146,7 +147,7 @@ func onlyStartsMitigations(s *policy.State, changes []policy.Change) bool {
 	})
 }
 
-func sameRules(a, b *policy.Mitigation) bool {
+func sameRules(a, b *record.Mitigation) bool {
 	if a == nil || b == nil {
 		return a == b
 	}
@@ -161,10 +162,10 @@ func (c *composer) resolveOverlaps(region []netip.Prefix) {
 		region = c.withOuterDestinations(region)
 	}
 	inside := func(p netip.Prefix) bool { _, ok := space.Holding(region, p); return ok }
-	c.rules, c.overlaps = map[netip.Prefix][]policy.Claim{}, map[policy.MitigationID][]policy.Overlap{}
+	c.rules, c.overlaps = map[netip.Prefix][]record.Claim{}, map[record.MitigationID][]record.Overlap{}
 	for _, id := range c.after.Overlapping(region) {
 		m, _ := c.after.Mitigation(id)
-		c.overlaps[id] = slices.DeleteFunc(slices.Clone(m.Overlaps), func(o policy.Overlap) bool { return inside(o.At) })
+		c.overlaps[id] = slices.DeleteFunc(slices.Clone(m.Overlaps), func(o record.Overlap) bool { return inside(o.At) })
 		step := m.FlowSpecStep()
 		if step == nil {
 			continue
@@ -172,7 +173,7 @@ func (c *composer) resolveOverlaps(region []netip.Prefix) {
 		for i := range step.Rules {
 			rule := &step.Rules[i]
 			if at, _ := rule.Match.Destination(); inside(at) || !m.Suppresses(rule) {
-				c.rules[at] = append(c.rules[at], policy.Claim{Mitigation: step, Rule: rule})
+				c.rules[at] = append(c.rules[at], record.Claim{Mitigation: step, Rule: rule})
 			}
 		}
 	}
@@ -198,7 +199,7 @@ func (c *composer) recordOverlaps(d *decision.Decision) (changed bool) {
 	puts := lifecycle.LastWrittenMitigations(d.Changes)
 	for _, id := range slices.Sorted(maps.Keys(c.overlaps)) {
 		list := c.overlaps[id]
-		slices.SortStableFunc(list, func(a, b policy.Overlap) int { return space.Compare(a.At, b.At) })
+		slices.SortStableFunc(list, func(a, b record.Overlap) int { return space.Compare(a.At, b.At) })
 		m, _ := c.after.Mitigation(id)
 		if slices.EqualFunc(list, m.Overlaps, sameOverlap) {
 			continue
@@ -208,7 +209,7 @@ func (c *composer) recordOverlaps(d *decision.Decision) (changed bool) {
 			puts[id] = &cp
 			d.Changes = append(slices.Clip(d.Changes), &policy.PutMitigation{Mitigation: &cp})
 		}
-		puts[id].Overlaps, changed = append([]policy.Overlap(nil), list...), true
+		puts[id].Overlaps, changed = append([]record.Overlap(nil), list...), true
 	}
 	return changed
 }
@@ -226,17 +227,17 @@ func reportPartialEnforcement(d decision.Decision, s *policy.State, e policy.Ent
 		if extra := addedRulesRate(m); extra > 0 && (!known || extra > addedRulesRate(old)) {
 			cautions = append(cautions, fmt.Sprintf("M%d needs separate policers where it overlaps weaker rules: up to %s may pass beyond its limit", id, m.FlowSpecStep().Action.RateText(extra)))
 		}
-		fresh := slices.DeleteFunc(slices.Clone(m.Overlaps), func(o policy.Overlap) bool {
-			return !o.IsShortfall() || known && slices.ContainsFunc(old.Overlaps, func(old policy.Overlap) bool { return sameOverlap(o, old) })
+		fresh := slices.DeleteFunc(slices.Clone(m.Overlaps), func(o record.Overlap) bool {
+			return !o.IsShortfall() || known && slices.ContainsFunc(old.Overlaps, func(old record.Overlap) bool { return sameOverlap(o, old) })
 		})
 		if len(fresh) == 0 {
 			continue
 		}
-		text := reason.List(fresh, policy.Overlap.Describe)
+		text := reason.List(fresh, record.Overlap.Describe)
 		if lifecycle.AnnouncedFlowSpecStep(old) == nil && id == d.Verdict.Mitigation && len(m.Keys()) == 0 {
 			return decision.Refusef(reason.ShieldsStronger, "%s; withdraw or change the other mitigation, or make room on the router", text)
 		}
-		m.AddEvent(policy.Event{At: e.At, What: policy.EventHeld, By: e.By, Code: reason.PartlyEnforced, Text: text})
+		m.AddEvent(record.Event{At: e.At, What: record.EventHeld, By: e.By, Code: reason.PartlyEnforced, Text: text})
 		cautions = append(cautions, fmt.Sprintf("M%d is only partly enforced: %s", id, text))
 	}
 	if len(cautions) > 0 {

@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/draft"
 	"github.com/tidegate/tidegate/policy/decide/internal/lifecycle"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -60,8 +61,8 @@ func (c *composer) withOuterDestinations(region []netip.Prefix) []netip.Prefix {
 // excludeOverlaps selects the rules in region that must be suppressed because some router cannot
 // order overlapping rules, and stores them in c.excluded.
 func (c *composer) excludeOverlaps(region []netip.Prefix) {
-	c.excluded = map[*flowspec.Rule]policy.Overlap{}
-	var claims []policy.Claim
+	c.excluded = map[*flowspec.Rule]record.Overlap{}
+	var claims []record.Claim
 	var current netip.Prefix
 	for _, at := range slices.SortedFunc(maps.Keys(c.rules), space.Compare) {
 		if _, inside := space.Holding(region, at); !inside {
@@ -80,7 +81,7 @@ func (c *composer) excludeOverlaps(region []netip.Prefix) {
 // excludeConflicts suppresses one rule of each pair in claims that some router cannot order. It
 // prefers to keep the rule with the lower exclusionRank, then the one that is already announced,
 // and then the older one. The function displaces can override that preference.
-func (c *composer) excludeConflicts(claims []policy.Claim) {
+func (c *composer) excludeConflicts(claims []record.Claim) {
 	// newcomer is 1 for rules that were not announced before, so that they sort last.
 	newcomer := map[*flowspec.Rule]int{}
 	for _, o := range claims {
@@ -88,10 +89,10 @@ func (c *composer) excludeConflicts(claims []policy.Claim) {
 			newcomer[o.Rule] = 1
 		}
 	}
-	slices.SortStableFunc(claims, func(a, b policy.Claim) int {
+	slices.SortStableFunc(claims, func(a, b record.Claim) int {
 		return cmp.Or(cmp.Compare(exclusionRank(a), exclusionRank(b)), cmp.Compare(newcomer[a.Rule], newcomer[b.Rule]), cmp.Compare(a.Mitigation.ID, b.Mitigation.ID))
 	})
-	var kept []policy.Claim
+	var kept []record.Claim
 	// A displaced rule may have excluded others, so those get another pass. The loop terminates
 	// because each replacement is stronger, or equally strong and wider.
 	for replaced := true; replaced; {
@@ -100,10 +101,10 @@ func (c *composer) excludeConflicts(claims []policy.Claim) {
 			if slices.Contains(kept, next) {
 				continue
 			}
-			conflicts := func(o policy.Claim) bool { return c.conflictingRouter(o, next) != nil }
-			i := slices.IndexFunc(kept, func(o policy.Claim) bool { return conflicts(o) && makesRedundant(o, next) })
+			conflicts := func(o record.Claim) bool { return c.conflictingRouter(o, next) != nil }
+			i := slices.IndexFunc(kept, func(o record.Claim) bool { return conflicts(o) && makesRedundant(o, next) })
 			if i < 0 {
-				i = slices.IndexFunc(kept, func(o policy.Claim) bool { return conflicts(o) && !displaces(next, o) })
+				i = slices.IndexFunc(kept, func(o record.Claim) bool { return conflicts(o) && !displaces(next, o) })
 			}
 			if i >= 0 {
 				c.suppressRule(next, kept[i])
@@ -119,7 +120,7 @@ func (c *composer) excludeConflicts(claims []policy.Claim) {
 
 // wasAnnounced reports whether the claim's mitigation announced the same match, with the same kind
 // of action, before the decision.
-func (c *composer) wasAnnounced(o policy.Claim) bool {
+func (c *composer) wasAnnounced(o record.Claim) bool {
 	old, _ := c.before.Mitigation(o.Mitigation.ID)
 	step := lifecycle.AnnouncedFlowSpecStep(old)
 	if step == nil || step.Action.Kind != o.Mitigation.Action.Kind {
@@ -133,7 +134,7 @@ func (c *composer) wasAnnounced(o policy.Claim) bool {
 // destination wins, so that a rule for one address does not leave a whole prefix unprotected. It
 // wins only if its action is at least as strong and its exclusionRank is no higher, so a rate limit
 // never displaces a discard. A rule also displaces one that it makes redundant.
-func displaces(next, kept policy.Claim) bool {
+func displaces(next, kept record.Claim) bool {
 	outer, _ := next.Rule.Match.Destination()
 	inner, _ := kept.Rule.Match.Destination()
 	wider := outer.Bits() < inner.Bits() && exclusionRank(next) <= exclusionRank(kept)
@@ -142,13 +143,13 @@ func displaces(next, kept policy.Claim) bool {
 
 // exclusionRank ranks a rule for conflicts on routers that cannot order overlapping rules. The rule
 // with the higher rank is suppressed first, regardless of its age.
-func exclusionRank(o policy.Claim) int {
+func exclusionRank(o record.Claim) int {
 	switch {
 	case o.OnTrial():
 		return 3
 	case o.Mitigation.Action.Holds() == attack.HoldNothing:
 		return 2
-	case policy.IsCustomerSource(o.Mitigation.Source):
+	case record.IsCustomerSource(o.Mitigation.Source):
 		return 1
 	}
 	return 0
@@ -156,7 +157,7 @@ func exclusionRank(o policy.Claim) int {
 
 // conflictingRouter returns a router that would receive both rules and cannot order them, or nil if
 // there is none.
-func (c *composer) conflictingRouter(a, b policy.Claim) *inventory.Router {
+func (c *composer) conflictingRouter(a, b record.Claim) *inventory.Router {
 	first, _ := a.Rule.Match.Destination()
 	second, _ := b.Rule.Match.Destination()
 	if a.Mitigation.ID == b.Mitigation.ID || !first.Overlaps(second) || !profile.NeedOrder(*a.Rule, *b.Rule) {
@@ -172,18 +173,18 @@ func (c *composer) conflictingRouter(a, b policy.Claim) *inventory.Router {
 
 // makesRedundant reports whether the first rule applies a stronger action to all packets of the
 // second, at all routers that receive the second.
-func makesRedundant(strong, weak policy.Claim) bool {
+func makesRedundant(strong, weak record.Claim) bool {
 	everywhere := !strong.OnTrial() && draft.GroupsSubset(weak.Mitigation.Groups, strong.Mitigation.Groups)
 	return everywhere && strong.Weakness() < weak.Weakness() && weak.Rule.Match.Inside(strong.Rule.Match)
 }
 
 // suppressRule records that the losing rule is suppressed in favour of the winning one.
-func (c *composer) suppressRule(loser, winner policy.Claim) {
+func (c *composer) suppressRule(loser, winner record.Claim) {
 	if makesRedundant(winner, loser) {
-		c.excluded[loser.Rule] = policy.Overlap{Kind: policy.OverlapCovered, With: winner.Mitigation.ID, Via: winner.Rule.Match}
+		c.excluded[loser.Rule] = record.Overlap{Kind: record.OverlapCovered, With: winner.Mitigation.ID, Via: winner.Rule.Match}
 		return
 	}
 	r := c.conflictingRouter(loser, winner)
 	explanation := fmt.Sprintf("it overlaps M%d, which has another action, and profile %s of router %s excludes overlaps", winner.Mitigation.ID, r.Profile, r.Name)
-	c.excluded[loser.Rule] = policy.Overlap{Kind: policy.OverlapWithheld, Why: explanation}
+	c.excluded[loser.Rule] = record.Overlap{Kind: record.OverlapWithheld, Why: explanation}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/decision"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // maxNearMisses limits the number of near misses that are reported and stored.
@@ -115,18 +116,18 @@ func (c *CompiledPolicy) SelectsSignal(s *policy.State, sig *ReportedAttack, cus
 // NearMisses returns, in evaluation order, up to maxNearMisses policies that almost applied to the
 // signal: they fail a single check, or match but come after the selected policy. Policies for other
 // vectors are never included.
-func NearMisses(s *policy.State, sig *ReportedAttack, c *inventory.Customer, selected *inventory.Policy) []policy.NearMiss {
+func NearMisses(s *policy.State, sig *ReportedAttack, c *inventory.Customer, selected *inventory.Policy) []record.NearMiss {
 	r := CompiledPoliciesOf(s).ByVector[sig.Vector]
 	if r == nil {
 		return nil
 	}
-	var out []policy.NearMiss
+	var out []record.NearMiss
 	for _, cand := range r.All {
 		if cand.Policy == selected || !sig.MeetsRequirement(cand.Require) || slices.Contains(sig.SkippedPolicies, cand.Name) {
 			continue
 		}
 		if text, isNearMiss := cand.NearMissReason(s, sig, c); isNearMiss {
-			out = append(out, policy.NearMiss{Policy: cand.Name, Why: text})
+			out = append(out, record.NearMiss{Policy: cand.Name, Why: text})
 			if len(out) == maxNearMisses {
 				break
 			}
@@ -145,7 +146,7 @@ func NoPolicyDecision(s *policy.State, sig *ReportedAttack, c *inventory.Custome
 
 // nearestMissText returns a message suffix that describes the first near miss, or "" if there is
 // none.
-func nearestMissText(misses []policy.NearMiss) string {
+func nearestMissText(misses []record.NearMiss) string {
 	if len(misses) == 0 {
 		return ""
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // randomPolicies returns n policies like those of a large operator, which select by vector,
@@ -83,7 +84,7 @@ func TestPropertyPolicyIndexMatchesFullScan(t *testing.T) {
 		for range 500 {
 			sig, c := randomSignal(r, n)
 			var want *inventory.Policy
-			var near []policy.NearMiss
+			var near []record.NearMiss
 			for _, cand := range CompiledPoliciesOf(s).All {
 				if !inventory.Selects(cand.Vectors, sig.Vector) {
 					continue
@@ -91,7 +92,7 @@ func TestPropertyPolicyIndexMatchesFullScan(t *testing.T) {
 				if want == nil && inventory.Selects(cand.Customers, c.ID) && cand.SelectsSignal(s, sig, c) {
 					want = cand.Policy
 				} else if why, one := cand.NearMissReason(s, sig, c); one && len(near) < maxNearMisses {
-					near = append(near, policy.NearMiss{Policy: cand.Name, Why: why})
+					near = append(near, record.NearMiss{Policy: cand.Name, Why: why})
 				}
 			}
 			got := PolicyFor(s, sig, c)

@@ -6,6 +6,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // ConditionValues returns a function that resolves the variables of a policy's condition for a
@@ -41,7 +42,7 @@ func ConditionValues(s *policy.State, sig *ReportedAttack, customer *inventory.C
 		case "signal.targets":
 			return mapSlice(sig.Targets, netip.Prefix.String)
 		case "signal.addresses":
-			return policy.AddressCount(sig.Targets)
+			return record.AddressCount(sig.Targets)
 		case "signal.protocols":
 			return mapSlice(sig.Protocols, func(n uint8) int { return int(n) })
 		case "customer.id":

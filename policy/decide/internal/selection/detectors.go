@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -39,9 +40,9 @@ type ReportedAttack struct {
 	// JointConfidence is the joint confidence of all detectors, including the signal's own.
 	JointConfidence float64
 	// Confirming holds other detectors' attacks with the same vector on all of the targets.
-	Confirming []*policy.Attack
+	Confirming []*record.Attack
 	// contradicting holds other detectors' attacks with another vector on some of the targets.
-	contradicting []*policy.Attack
+	contradicting []*record.Attack
 	Fallback      FallbackLevel
 	// ImitatesService is true if the attack's match also covers nearly all traffic of a legitimate
 	// service.
@@ -130,7 +131,7 @@ func DetectorTrust(s *policy.State, source string) float64 {
 
 // StillReported reports whether the attack has not ended and either was reported recently or keeps
 // a mitigation active. It returns false if the attack's detector is quarantined.
-func StillReported(a *policy.Attack, s *policy.State, now time.Time) bool {
+func StillReported(a *record.Attack, s *policy.State, now time.Time) bool {
 	if _, mistrusted := s.Quarantined(a.Source, now); a.Ended || mistrusted {
 		return false
 	}
@@ -138,7 +139,7 @@ func StillReported(a *policy.Attack, s *policy.State, now time.Time) bool {
 		return true
 	}
 	m, ok := s.Mitigation(a.Mitigation)
-	return ok && m.Phase == policy.Active
+	return ok && m.Phase == record.Active
 }
 
 // QuorumSources returns the sorted names of the detectors that report the attack, are selected by
@@ -229,7 +230,7 @@ func (seen *ReportedAttack) ContradictionNotes() []string {
 
 // RaiseConfidence raises the recorded confidence of m to the joint confidence of the reported
 // attack, if that is higher. It modifies m, which must be an unshared copy.
-func RaiseConfidence(m *policy.Mitigation, seen *ReportedAttack) {
+func RaiseConfidence(m *record.Mitigation, seen *ReportedAttack) {
 	if seen == nil || seen.JointConfidence <= m.Confidence {
 		return
 	}
@@ -242,7 +243,7 @@ func RaiseConfidence(m *policy.Mitigation, seen *ReportedAttack) {
 // AttackChangeWorthLogging reports whether the new record of an attack (next) justifies a log
 // entry, because it differs enough from the stored record or that record is old enough.
 // sharesMitigation specifies whether the attack's mitigation has other causes.
-func AttackChangeWorthLogging(a *policy.Attack, next *policy.Attack, sharesMitigation bool, now time.Time) bool {
+func AttackChangeWorthLogging(a *record.Attack, next *record.Attack, sharesMitigation bool, now time.Time) bool {
 	since := now.Sub(a.At)
 	switch {
 	case next.Seq < a.Seq: // The detector has restarted its sequence numbers.
@@ -265,7 +266,7 @@ func AttackChangeWorthLogging(a *policy.Attack, next *policy.Attack, sharesMitig
 
 // JointConfidenceOf returns the joint confidence of the detectors whose attacks keep m active. For
 // the detector that sent the report r, it uses that report instead of the stored confidence.
-func JointConfidenceOf(m *policy.Mitigation, s *policy.State, r policy.AttackReport) float64 {
+func JointConfidenceOf(m *record.Mitigation, s *policy.State, r record.AttackReport) float64 {
 	if r.Source == "" {
 		return r.Confidence
 	}
@@ -282,7 +283,7 @@ func JointConfidenceOf(m *policy.Mitigation, s *policy.State, r policy.AttackRep
 // detector and target as the given attack, and returns an explanation if so. Without this limit, a
 // detector that gives each report a new ID would cause every report to be compared with all earlier
 // ones.
-func TooManyDuplicateAttacks(s *policy.State, m *policy.Mitigation, a *policy.Attack) (text string, tooMany bool) {
+func TooManyDuplicateAttacks(s *policy.State, m *record.Mitigation, a *record.Attack) (text string, tooMany bool) {
 	if len(m.Causes)+m.MoreCauses < maxDuplicateAttacks || len(a.Targets) == 0 || HasAttackCause(m, a.Source, a.AttackID) {
 		return "", false
 	}
@@ -311,12 +312,12 @@ func (seen *ReportedAttack) IsInseparable() bool {
 }
 
 // HasAttackCause reports whether m lists the given attack among its causes.
-func HasAttackCause(m *policy.Mitigation, source, attackID string) bool {
-	return slices.ContainsFunc(m.Causes, func(c policy.Cause) bool { return c.Source == source && c.AttackID == attackID })
+func HasAttackCause(m *record.Mitigation, source, attackID string) bool {
+	return slices.ContainsFunc(m.Causes, func(c record.Cause) bool { return c.Source == source && c.AttackID == attackID })
 }
 
 // discardsDiffer reports whether the discard matches of a and b differ by more than sampling noise.
-func discardsDiffer(a *policy.AttackSignatures, b *policy.AttackSignatures) bool {
+func discardsDiffer(a *record.AttackSignatures, b *record.AttackSignatures) bool {
 	return !attack.NearlyCovers(a.Discards, b.Discards) || !attack.NearlyCovers(b.Discards, a.Discards)
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/selection"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -70,11 +71,11 @@ func (c *signalEvaluation) scaleRateLimit() (decision.Decision, bool) {
 	rate := floor
 	if l.Capacity > 0 {
 		rate, floor = l.RateLimit(p.SelectedPolicy.CapacityShare)
-		rate = max(rate/float64(1+c.countOtherRateLimits(policy.RoundLimit(floor))), floor)
+		rate = max(rate/float64(1+c.countOtherRateLimits(record.RoundLimit(floor))), floor)
 		p.Notes = append(p.Notes, fmt.Sprintf("the rate limit follows the capacity of %s: attack traffic below the limit still reaches the customer", p.Customer.Bottleneck()))
 	}
-	setRate(p, policy.RoundLimit(rate))
-	c.reuseRunningRateLimit(policy.RoundLimit(floor))
+	setRate(p, record.RoundLimit(rate))
+	c.reuseRunningRateLimit(record.RoundLimit(floor))
 	return decision.Decision{}, false
 }
 
@@ -90,7 +91,7 @@ func (c *signalEvaluation) countOtherRateLimits(floor flowspec.BytesPerSecond) (
 			break
 		}
 		same := m == c.current || m.Vector == p.Vector && draft.TargetsWithin(p.Targets, m.Targets)
-		activeFromPolicy := m.Origin == policy.FromPolicy && m.Phase == policy.Active
+		activeFromPolicy := m.Origin == record.FromPolicy && m.Phase == record.Active
 		if !same && activeFromPolicy && lifecycle.RetuneBelow*m.Action.Rate > floor {
 			n++
 		}
@@ -162,7 +163,7 @@ func (c *signalEvaluation) noSafeRuleDecision(customer *inventory.Customer, expl
 	rate := "RATE"
 	if l := lifecycle.NewCircuitLoad(c.s, customer, c.sig, nil, 1); l.Capacity > 0 {
 		bits, _ := l.RateLimit(100 * lifecycle.HeadroomShare)
-		rate = format.Rate(8 * float64(policy.RoundLimit(bits)))
+		rate = format.Rate(8 * float64(record.RoundLimit(bits)))
 	}
 	if c.sig.Vector != attack.VectorUnknown {
 		rate += " --vector " + string(c.sig.Vector)
@@ -177,10 +178,10 @@ func (c *signalEvaluation) noSafeRuleDecision(customer *inventory.Customer, expl
 func (c *signalEvaluation) observeAndDetach(cause reason.Reason) decision.Decision {
 	d := draft.ObserveDecision(cause)
 	note := fmt.Sprintf("attack %q of %s gets no rule any more (%s)", c.sig.AttackID, c.sig.Source, cause.Code)
-	lifecycle.RemoveCause(&d, c.current, c.update, policy.EndSuperseded, note, c.e)
-	lifecycle.DetachFromPending(&d, c.s, c.update, 0, policy.EndSuperseded, note, c.e)
+	lifecycle.RemoveCause(&d, c.current, c.update, record.EndSuperseded, note, c.e)
+	lifecycle.DetachFromPending(&d, c.s, c.update, 0, record.EndSuperseded, note, c.e)
 	if len(d.Changes) > 0 {
-		d.Verdict.Reason.Text += fmt.Sprintf("; it no longer keeps %s", policy.MitigationList(lifecycle.IdsOf(d.Mitigations)))
+		d.Verdict.Reason.Text += fmt.Sprintf("; it no longer keeps %s", record.MitigationList(lifecycle.IdsOf(d.Mitigations)))
 		c.update.Attack.Unanswered = !c.linkToWithdrawnMitigation()
 		d.Changes = append(d.Changes, c.update)
 	}
@@ -208,13 +209,13 @@ func (c *signalEvaluation) retryForScrubber(d *decision.Decision) (decision.Deci
 	case c.reports.ImitatesService && !c.imitatesService:
 		again.imitatesService = true
 		return again.decideResponse(), true
-	case name == "" || d.Verdict.Kind != policy.Refused || why.Code == reason.NothingLeft:
+	case name == "" || d.Verdict.Kind != record.Refused || why.Code == reason.NothingLeft:
 		return decision.Decision{}, false
 	}
 	again.skippedPolicies = append(slices.Clip(c.skippedPolicies), c.draft.PolicyName)
 	again.skipNotes = append(slices.Clip(c.skipNotes), fmt.Sprintf("policy %s was skipped: %s", c.draft.PolicyName, why.Text))
 	out := again.decideResponse()
-	if st := c.s.ScrubberStatus(name); why.Code == reason.ScrubberFull && out.Verdict.Kind != policy.Refused && c.e.At.Sub(st.TurnedAway) >= policy.ScrubberTurnedAwayFor/2 {
+	if st := c.s.ScrubberStatus(name); why.Code == reason.ScrubberFull && out.Verdict.Kind != record.Refused && c.e.At.Sub(st.TurnedAway) >= record.ScrubberTurnedAwayFor/2 {
 		st.TurnedAway = c.e.At
 		out.Changes = slices.Concat([]policy.Change{&policy.PutScrubberStatus{Status: st}}, out.Changes)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/lifecycle"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -53,7 +54,7 @@ func (c *signalEvaluation) inheritCollectorWithdrawals() (decision.Decision, boo
 // withdrawn, it links the attack's record to the withdrawn mitigation and keeps its time current.
 func (c *signalEvaluation) withWithdrawnReportRecorded(d decision.Decision) decision.Decision {
 	code := d.Verdict.Reason.Code
-	staysWithdrawn := d.Verdict.Kind == policy.Observed && (code == reason.StaysWithdrawn || code == reason.NotApproved)
+	staysWithdrawn := d.Verdict.Kind == record.Observed && (code == reason.StaysWithdrawn || code == reason.NotApproved)
 	if !staysWithdrawn || len(d.Changes) > 0 || !lifecycle.IsCollectorAttack(c.sig.AttackID) || c.sig.RenewOnly {
 		return d
 	}
@@ -66,7 +67,7 @@ func (c *signalEvaluation) withWithdrawnReportRecorded(d decision.Decision) deci
 	next.Mitigation = m.ID
 	// The link already withdraws the targets of m. An entry in the list would also withdraw any
 	// further targets that the attack spreads to.
-	next.Signatures.Withdrawn = slices.DeleteFunc(slices.Clone(next.Signatures.Withdrawn), func(w policy.Withdrawal) bool { return w.Mitigation == m.ID })
+	next.Signatures.Withdrawn = slices.DeleteFunc(slices.Clone(next.Signatures.Withdrawn), func(w record.Withdrawal) bool { return w.Mitigation == m.ID })
 	// Discards that are not announced must not narrow the rules of other detectors.
 	next.Signatures.Discards = nil
 	d.Changes = []policy.Change{&policy.PutAttack{Attack: next}}
@@ -126,21 +127,21 @@ func (c *signalEvaluation) shareRateLimit() (decision.Decision, bool) {
 
 // restoresWithdrawnTraffic reports whether the draft matches traffic that an operator has withdrawn
 // from the signal's attack, or from another cause of the shared rate limit m.
-func (c *signalEvaluation) restoresWithdrawnTraffic(m *policy.Mitigation) bool {
+func (c *signalEvaluation) restoresWithdrawnTraffic(m *record.Mitigation) bool {
 	withdrawals := slices.Clone(c.update.Attack.Signatures.Withdrawn)
 	for _, cause := range m.Causes {
 		if a, ok := c.s.Attack(cause.Source, cause.AttackID); ok {
 			withdrawals = append(withdrawals, a.Signatures.Withdrawn...)
 		}
 	}
-	return slices.ContainsFunc(withdrawals, func(w policy.Withdrawal) bool {
+	return slices.ContainsFunc(withdrawals, func(w record.Withdrawal) bool {
 		return lifecycle.WithdrawalOverlaps(&w, c.draft.Targets) && overlapsWithdrawnMatches(c.draft.Variants, &w)
 	})
 }
 
 // addTargetsOfLimit adds targets that other collectors report to the draft, as far as their rate limit
 // m acts on them already. It leaves the draft unchanged if the safeguards rule out the result.
-func addTargetsOfLimit(p *draft.Draft, s *policy.State, m *policy.Mitigation, targets []netip.Prefix) {
+func addTargetsOfLimit(p *draft.Draft, s *policy.State, m *record.Mitigation, targets []netip.Prefix) {
 	added := space.Subtract(space.Intersect(targets, m.Targets), p.Targets)
 	if len(added) == 0 {
 		return
@@ -166,7 +167,7 @@ func addTargetsOfLimit(p *draft.Draft, s *policy.State, m *policy.Mitigation, ta
 
 // coversAttackedTargetsOf reports whether the draft covers all targets of m that are still attacked.
 // Fewer reported targets prove nothing while a provider filters the traffic.
-func (c *signalEvaluation) coversAttackedTargetsOf(m *policy.Mitigation) bool {
+func (c *signalEvaluation) coversAttackedTargetsOf(m *record.Mitigation) bool {
 	needed, known := lifecycle.RemainingTargets(m, c.s, &c.update.Attack)
 	if hidden := m.Hold.Until.After(c.e.At) || len(m.OffloadedTo()) > 0; hidden || !known {
 		needed = m.Targets
@@ -176,14 +177,14 @@ func (c *signalEvaluation) coversAttackedTargetsOf(m *policy.Mitigation) bool {
 
 // findSharedRateLimit returns the newest active rate limit against the traffic of a collector's
 // draft. It returns nil if there is none.
-func (c *signalEvaluation) findSharedRateLimit() *policy.Mitigation {
+func (c *signalEvaluation) findSharedRateLimit() *record.Mitigation {
 	p := c.draft
 	if p.Action.Kind != attack.RateLimit || !lifecycle.IsCollectorAttack(c.sig.AttackID) {
 		return nil
 	}
-	var newest *policy.Mitigation
+	var newest *record.Mitigation
 	for m := range c.s.ActiveNear(p.Customer.ID, p.Cut.Pieces, true) {
-		sameResponse := m.Phase == policy.Active && m.Policy == p.PolicyName && draft.FirstAction(m).Kind == attack.RateLimit
+		sameResponse := m.Phase == record.Active && m.Policy == p.PolicyName && draft.FirstAction(m).Kind == attack.RateLimit
 		overlaps := len(space.Intersect(p.Targets, m.Targets)) > 0
 		isNewer := newest == nil || m.ID > newest.ID
 		if isNewer && sameResponse && overlaps && (m.Vector == p.Vector || overlapApartFromSources(p.Variants, m.AttackMatches())) {
@@ -196,7 +197,7 @@ func (c *signalEvaluation) findSharedRateLimit() *policy.Mitigation {
 // targetsOfOtherCollectors returns the targets of each other collector among the causes of m that
 // reports the draft's attack: they overlap the draft's targets, or those of another such collector.
 // Causes on other addresses are other attacks. m may be nil.
-func (c *signalEvaluation) targetsOfOtherCollectors(m *policy.Mitigation) (views [][]netip.Prefix) {
+func (c *signalEvaluation) targetsOfOtherCollectors(m *record.Mitigation) (views [][]netip.Prefix) {
 	if m == nil {
 		return nil
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/selection"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -25,7 +26,7 @@ func mayMatchWithMoreReports(seen *selection.ReportedAttack, s *policy.State) bo
 	sure := *seen
 	sure.JointConfidence = 1
 	for i := range inventory.MaxQuorum {
-		sure.Confirming = append(slices.Clip(sure.Confirming), &policy.Attack{Source: fmt.Sprint(i)})
+		sure.Confirming = append(slices.Clip(sure.Confirming), &record.Attack{Source: fmt.Sprint(i)})
 	}
 	pol := selection.PolicyFor(s, &sure, customer)
 	return pol != nil && pol.Mode != inventory.ModeObserve
@@ -46,7 +47,7 @@ func recordAttackIfChanged(s *policy.State, d decision.Decision, attack *policy.
 	if ok && m.EndedByPerson() {
 		return d // Keep the stored record, which links the attack to its withdrawn mitigation.
 	}
-	if !ok || m.Phase != policy.Active && m.Phase != policy.Pending {
+	if !ok || m.Phase != record.Active && m.Phase != record.Pending {
 		next.Mitigation, next.Unanswered = 0, true
 	}
 	needed := ok && lifecycle.MustPersistNewTargets(m, &att, &next)

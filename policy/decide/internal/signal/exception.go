@@ -6,17 +6,17 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide/internal/decision"
 	"github.com/tidegate/tidegate/policy/decide/internal/draft"
 	"github.com/tidegate/tidegate/policy/decide/internal/lifecycle"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
 // exceptionInEffect reports whether the exception has started and the signal's traffic is within
 // the exception's rate bounds.
-func (c *signalEvaluation) exceptionInEffect(x *policy.Exception) bool {
+func (c *signalEvaluation) exceptionInEffect(x *record.Exception) bool {
 	if c.e.At.Before(x.From) || slices.Contains(c.sig.ExceededExceptions, x.ID()) {
 		return false
 	}
@@ -29,11 +29,11 @@ func (c *signalEvaluation) exceptionInEffect(x *policy.Exception) bool {
 
 // exceptionApplies reports whether the exception is in effect, overlaps the signal's targets, and
 // still concerns an official prefix of its customer.
-func exceptionApplies(x *policy.Exception, c *signalEvaluation) bool {
+func exceptionApplies(x *record.Exception, c *signalEvaluation) bool {
 	if !lifecycle.WithdrawalOverlaps(&x.Withdrawal, c.sig.Targets) || !c.exceptionInEffect(x) {
 		return false
 	}
-	if x.Customer == policy.UnassignedID {
+	if x.Customer == record.UnassignedID {
 		return c.s.TargetsUnassigned(c.sig.Targets)
 	}
 	customer, ok := c.s.Customer(x.Customer)

@@ -4,10 +4,10 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide/internal/draft"
 	"github.com/tidegate/tidegate/policy/decide/internal/lifecycle"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // The signatures of several detectors are normally combined, because each may describe a different
@@ -25,7 +25,7 @@ const (
 
 // exemptPeerServices removes from the signal's matches the ports that other detectors exempt from
 // their own discard rules.
-func (c *signalEvaluation) exemptPeerServices(peers []*policy.Attack) {
+func (c *signalEvaluation) exemptPeerServices(peers []*record.Attack) {
 	c.peers = peers
 	var theirs []flowspec.Match
 	for _, peer := range peers {
@@ -115,7 +115,7 @@ func (c *signalEvaluation) replaceWiderPeerMitigations() {
 	p := c.draft
 	for _, a := range c.peers {
 		m, ok := c.s.Mitigation(a.Mitigation)
-		if !ok || m == c.current || m.Phase != policy.Active {
+		if !ok || m == c.current || m.Phase != record.Active {
 			continue
 		}
 		if m.Policy != p.PolicyName || m.Action != p.Action || slices.Contains(p.Replaced, m) {

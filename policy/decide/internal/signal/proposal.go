@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide/internal/decision"
 	"github.com/tidegate/tidegate/policy/decide/internal/draft"
@@ -12,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/selection"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -87,7 +87,7 @@ func (c *signalEvaluation) handleRenewOnly() (decision.Decision, bool) {
 	}
 	m, ok := c.s.Mitigation(c.stored.Mitigation)
 	ongoing := ok && !c.stored.Ended
-	running := ongoing && (m.Phase == policy.Active || m.Phase == policy.Pending)
+	running := ongoing && (m.Phase == record.Active || m.Phase == record.Pending)
 	if !running {
 		return decision.Observef(reason.NothingToRenew, 0, "attack %q of %s has no mitigation to renew, and starts one only with fresh samples",
 			c.sig.AttackID, c.sig.Source), true

@@ -14,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/lifecycle"
 	"github.com/tidegate/tidegate/policy/decide/internal/selection"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -23,7 +24,7 @@ const maxWithdrawals = 16
 
 // partsOfSameAttack reports whether both records are parts of the same attack from the same
 // detector.
-func partsOfSameAttack(a *policy.Attack, other *policy.Attack) bool {
+func partsOfSameAttack(a *record.Attack, other *record.Attack) bool {
 	return a.Source == other.Source && cmp.Or(a.Signatures.PartOf, a.AttackID) == cmp.Or(other.Signatures.PartOf, other.AttackID)
 }
 
@@ -80,7 +81,7 @@ func (c *signalEvaluation) narrowSignalMatches() (decision.Decision, bool) {
 
 // relatedAttacks returns the other attacks on the signal's targets. siblings are the other parts of
 // the same attack, and peers are recent attacks with discards from other detectors or collectors.
-func (c *signalEvaluation) relatedAttacks() (siblings, peers []*policy.Attack) {
+func (c *signalEvaluation) relatedAttacks() (siblings, peers []*record.Attack) {
 	own := &c.update.Attack
 	for _, t := range own.Targets {
 		for _, a := range c.s.AttacksNear(t) {
@@ -90,7 +91,7 @@ func (c *signalEvaluation) relatedAttacks() (siblings, peers []*policy.Attack) {
 			case itself || slices.Contains(siblings, a) || slices.Contains(peers, a):
 			case partsOfSameAttack(a, own):
 				siblings = append(siblings, a)
-			case recent && len(a.Signatures.Discards) > 0 && len(peers) < policy.MaxCauses:
+			case recent && len(a.Signatures.Discards) > 0 && len(peers) < record.MaxCauses:
 				peers = append(peers, a)
 			}
 		}
@@ -98,7 +99,7 @@ func (c *signalEvaluation) relatedAttacks() (siblings, peers []*policy.Attack) {
 	return siblings, peers
 }
 
-func (c *signalEvaluation) inheritWithdrawals(from *policy.Attack) {
+func (c *signalEvaluation) inheritWithdrawals(from *record.Attack) {
 	for _, w := range from.Signatures.Withdrawn {
 		c.recordWithdrawal(w)
 	}
@@ -107,21 +108,21 @@ func (c *signalEvaluation) inheritWithdrawals(from *policy.Attack) {
 	}
 }
 
-func (c *signalEvaluation) recordWithdrawal(w policy.Withdrawal) {
+func (c *signalEvaluation) recordWithdrawal(w record.Withdrawal) {
 	list := &c.update.Attack.Signatures.Withdrawn
-	if !slices.ContainsFunc(*list, func(known policy.Withdrawal) bool { return known.Mitigation == w.Mitigation }) {
+	if !slices.ContainsFunc(*list, func(known record.Withdrawal) bool { return known.Mitigation == w.Mitigation }) {
 		*list = append(slices.Clip(*list), w)
 	}
 }
 
-func overlapsWithdrawnMatches(matches []flowspec.Match, w *policy.Withdrawal) bool {
+func overlapsWithdrawnMatches(matches []flowspec.Match, w *record.Withdrawal) bool {
 	return slices.ContainsFunc(matches, func(m flowspec.Match) bool { return len(OverlappingMatches(m, w.Matches)) > 0 })
 }
 
 // excludeWithdrawnMatches narrows the signal's matches so that they exclude the traffic of the
 // withdrawal w, and reports whether any match remains. A match that overlaps the withdrawn traffic
 // and has the same vector describes the same attack, so it is removed entirely.
-func (c *signalEvaluation) excludeWithdrawnMatches(w *policy.Withdrawal) bool {
+func (c *signalEvaluation) excludeWithdrawnMatches(w *record.Withdrawal) bool {
 	if !lifecycle.WithdrawalOverlaps(w, c.sig.Targets) {
 		return true
 	}
@@ -146,14 +147,14 @@ func (c *signalEvaluation) excludeWithdrawnMatches(w *policy.Withdrawal) bool {
 		return []flowspec.Match{m}
 	})
 	if changed {
-		c.remarks = append(c.remarks, "what "+policy.MitigationList([]policy.MitigationID{w.Mitigation})+" matched is left out, since a person ended it")
+		c.remarks = append(c.remarks, "what "+record.MitigationList([]record.MitigationID{w.Mitigation})+" matched is left out, since a person ended it")
 	}
 	return left
 }
 
 // findOverlappingWithdrawal returns a withdrawal of the attack whose traffic overlaps the matches, or nil if
 // there is none.
-func (c *signalEvaluation) findOverlappingWithdrawal(matches []flowspec.Match) *policy.Withdrawal {
+func (c *signalEvaluation) findOverlappingWithdrawal(matches []flowspec.Match) *record.Withdrawal {
 	for _, w := range c.update.Attack.Signatures.Withdrawn {
 		if overlapsWithdrawnMatches(matches, &w) && lifecycle.WithdrawalOverlaps(&w, c.sig.Targets) {
 			return &w
@@ -165,7 +166,7 @@ func (c *signalEvaluation) findOverlappingWithdrawal(matches []flowspec.Match) *
 // observeWithdrawn returns the decision for a signal that reports only traffic whose mitigation was
 // withdrawn (w). It also detaches the attack from its current mitigation, which was started later
 // for another vector that the signal no longer reports.
-func (c *signalEvaluation) observeWithdrawn(w *policy.Withdrawal) decision.Decision {
+func (c *signalEvaluation) observeWithdrawn(w *record.Withdrawal) decision.Decision {
 	why := reason.StaysWithdrawn.Textf("M%d for attack %q was withdrawn: start one manually, or send the attack under another id",
 		w.Mitigation, c.sig.AttackID)
 	if m, ok := c.s.Mitigation(w.Mitigation); ok {
@@ -190,7 +191,7 @@ func (c *signalEvaluation) linkToWithdrawnMitigation() bool {
 }
 
 // hasOtherVector reports whether the signal has a signature that matches no packet of m.
-func (c *signalEvaluation) hasOtherVector(m *policy.Mitigation) bool {
+func (c *signalEvaluation) hasOtherVector(m *record.Mitigation) bool {
 	return c.tracksSignatures() &&
 		slices.ContainsFunc(c.sig.Signatures, func(g attack.Signature) bool { return len(OverlappingMatches(g.Match, m.AttackMatches())) == 0 })
 }
@@ -249,7 +250,7 @@ func (c *signalEvaluation) rewriteMatches(rewrite func(flowspec.Match) []flowspe
 // The draft keeps the signal's targets, and lists the removed addresses as unprotected. Later
 // signals of the attack therefore find the exclusion in the current mitigation, however their
 // targets grow, for as long as the attack has a mitigation.
-func preventWidening(p *draft.Draft, s *policy.State, sig *attack.Signal, current, withdrawn *policy.Mitigation) (d decision.Decision, nothingLeft bool) {
+func preventWidening(p *draft.Draft, s *policy.State, sig *attack.Signal, current, withdrawn *record.Mitigation) (d decision.Decision, nothingLeft bool) {
 	switch {
 	case withdrawn != nil:
 		out := space.Intersect(p.Cut.Pieces, withdrawn.Targets)
@@ -277,7 +278,7 @@ func preventWidening(p *draft.Draft, s *policy.State, sig *attack.Signal, curren
 // but does not act on, because they used to be protected or an operator withdrew them. It returns
 // nil if that mitigation dropped destinations to stay within their limit and the targets have
 // changed since. An attack that narrows to the dropped addresses is therefore mitigated.
-func newDestinationsWithinTargets(p *draft.Draft, current *policy.Mitigation) []netip.Prefix {
+func newDestinationsWithinTargets(p *draft.Draft, current *record.Mitigation) []netip.Prefix {
 	if space.Covered(p.Cut.Pieces, current.Cut.Pieces) || current.Cut.Rounded && !slices.Equal(p.Targets, current.Targets) {
 		return nil
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/decision"
 	"github.com/tidegate/tidegate/policy/decide/internal/draft"
 	"github.com/tidegate/tidegate/policy/decide/internal/lifecycle"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -56,7 +57,7 @@ func (c *signalEvaluation) rebalanceRateLimit() (decision.Decision, bool) {
 
 // starvedDestinations returns the destinations to which the rules of m pass far less traffic than
 // the desired rules would.
-func starvedDestinations(m *policy.Mitigation, desired []flowspec.Rule) []netip.Prefix {
+func starvedDestinations(m *record.Mitigation, desired []flowspec.Rule) []netip.Prefix {
 	has := draft.RatesByDestination(m.Rules)
 	needs := draft.RatesByDestination(desired)
 	var starved []netip.Prefix
@@ -68,15 +69,15 @@ func starvedDestinations(m *policy.Mitigation, desired []flowspec.Rule) []netip.
 	return starved
 }
 
-func lastRevisedAt(m *policy.Mitigation) time.Time {
+func lastRevisedAt(m *record.Mitigation) time.Time {
 	for _, event := range slices.Backward(m.History) {
-		if event.What == policy.EventRevised {
+		if event.What == record.EventRevised {
 			return event.At
 		}
 	}
 	return m.Created
 }
 
-func wasRevised(m *policy.Mitigation) bool {
-	return slices.ContainsFunc(m.History, func(event policy.Event) bool { return event.What == policy.EventRevised })
+func wasRevised(m *record.Mitigation) bool {
+	return slices.ContainsFunc(m.History, func(event record.Event) bool { return event.What == record.EventRevised })
 }

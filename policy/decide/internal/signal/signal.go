@@ -18,6 +18,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/selection"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -31,18 +32,18 @@ type signalEvaluation struct {
 
 	// known is true if the attack is already recorded. stored then holds its record.
 	known  bool
-	stored policy.Attack
+	stored record.Attack
 	// update is the change that records the attack as this signal describes it.
 	update *policy.PutAttack
 	// current is the mitigation that the attack currently keeps active, or nil.
-	current *policy.Mitigation
+	current *record.Mitigation
 	// peers holds the attacks for which other detectors want traffic to the same targets discarded.
-	peers []*policy.Attack
+	peers []*record.Attack
 	// withdrawn is the attack's mitigation that an operator withdrew or rejected, or nil.
-	withdrawn *policy.Mitigation
+	withdrawn *record.Mitigation
 	// sharedLimit is the rate limit that the attack shares with other collectors, if the draft may
 	// replace it.
-	sharedLimit *policy.Mitigation
+	sharedLimit *record.Mitigation
 	// onlyCause is true if this attack is the only cause of its current mitigation, which would end
 	// without it.
 	onlyCause bool
@@ -126,7 +127,7 @@ func (c *signalEvaluation) decideResponse() decision.Decision {
 		again.selection, again.draft = draft.PolicySelection{}, nil
 		again.fallbackNote = fmt.Sprintf("fallback to a wider match or milder action, because policy %s could not act: %s", c.selection.Policy.Name, d.Verdict.Reason.Text)
 		wider := again.decideResponse()
-		if slices.Contains([]policy.VerdictKind{policy.Mitigated, policy.Merged, policy.AwaitsApproval, policy.Retry}, wider.Verdict.Kind) && !again.widensMeasuredMatch() {
+		if slices.Contains([]record.VerdictKind{record.Mitigated, record.Merged, record.AwaitsApproval, record.Retry}, wider.Verdict.Kind) && !again.widensMeasuredMatch() {
 			return wider
 		}
 	}
@@ -182,7 +183,7 @@ func (c *signalEvaluation) checkSequence() (decision.Decision, bool) {
 	if c.known {
 		c.sig = c.sig.Numbered(c.stored.Seq)
 	}
-	c.update = &policy.PutAttack{Attack: policy.Attack{
+	c.update = &policy.PutAttack{Attack: record.Attack{
 		Source: c.sig.Source, AttackID: c.sig.AttackID, Seq: c.sig.Seq, Digest: attack.SignalDigest(*c.sig), At: c.e.At,
 		Vector: c.sig.Vector, Confidence: c.sig.Confidence, Targets: space.Fewest(c.sig.Targets),
 	}}
@@ -197,7 +198,7 @@ func (c *signalEvaluation) checkSequence() (decision.Decision, bool) {
 // comparing sequence numbers and digests. It returns a decision and true if the signal is older
 // than the record, or reuses its sequence number for another vector or other targets. Rates and
 // similar fields change constantly, and may do so under the same number.
-func Outdates(a *policy.Attack, s *policy.State, sig *attack.Signal, digest [32]byte, now time.Time) (decision.Decision, bool) {
+func Outdates(a *record.Attack, s *policy.State, sig *attack.Signal, digest [32]byte, now time.Time) (decision.Decision, bool) {
 	endText := ""
 	if sig.Kind == attack.SignalEnd {
 		endText = lifecycle.IgnoredEndText(s, *a)
@@ -235,9 +236,9 @@ func (c *signalEvaluation) checkKnownAttack() (decision.Decision, bool) {
 	identical := c.sig.Seq == c.stored.Seq && c.update.Attack.Digest == c.stored.Digest
 	switch {
 	case !c.known || c.stored.Ended || !ok:
-	case (m.Phase == policy.Active || m.Phase == policy.Pending) && identical:
+	case (m.Phase == record.Active || m.Phase == record.Pending) && identical:
 		return lifecycle.RepetitionDecision(m), true
-	case m.Phase == policy.Active:
+	case m.Phase == record.Active:
 		c.current, c.onlyCause = m, len(m.Causes) == 1 && m.MoreCauses == 0 && !m.Hold.Until.After(c.e.At)
 		c.onlyCause = c.onlyCause && !offloadMayHideAttack(m, c.sig.Targets, c.sig.Vector, c.sig.Revision != "")
 	case m.EndedByPerson():
@@ -250,7 +251,7 @@ func (c *signalEvaluation) checkKnownAttack() (decision.Decision, bool) {
 
 // respectWithdrawal keeps the signal from restoring m, which an operator withdrew or rejected. It
 // returns a decision and true if nothing of the signal remains to be evaluated.
-func (c *signalEvaluation) respectWithdrawal(m *policy.Mitigation) (decision.Decision, bool) {
+func (c *signalEvaluation) respectWithdrawal(m *record.Mitigation) (decision.Decision, bool) {
 	switch {
 	case draft.TargetsWithin(space.Outermost(c.sig.Targets), m.Targets):
 		if !c.tracksSignatures() {
@@ -346,7 +347,7 @@ func (c *signalEvaluation) joinActiveMitigation() (decision.Decision, bool) {
 	if d, kept := lifecycle.KeepStrongerMitigation(c.draft, c.s, c.current, &c.update.Attack); kept && !c.failsCurrentPolicyRequirement() && c.sig.Revision == "" {
 		return d, true
 	}
-	if c.related.Covering == nil || c.related.Covering.Phase != policy.Active {
+	if c.related.Covering == nil || c.related.Covering.Phase != record.Active {
 		return decision.Decision{}, false
 	}
 	return mergeInto(c.draft, c.s, c.related.Covering, c.update, c.current, c.e), true
@@ -409,11 +410,11 @@ func (c *signalEvaluation) withAttackRecorded(d decision.Decision) decision.Deci
 	if d.Verdict.Reason.Code == reason.NoSafeRule {
 		return d
 	}
-	if c.current != nil && d.Verdict.Kind == policy.Observed {
+	if c.current != nil && d.Verdict.Kind == record.Observed {
 		reportMitigationStaysActive(&d, c.current)
 	}
 	code := d.Verdict.Reason.Code
-	unconfirmed := d.Verdict.Kind == policy.Observed && (code == reason.Quorum || code == reason.LowConfidence)
+	unconfirmed := d.Verdict.Kind == record.Observed && (code == reason.Quorum || code == reason.LowConfidence)
 	plainRepetition := code == reason.Repetition && len(d.Changes) == 0
 	if unconfirmed || plainRepetition {
 		return recordAttackIfChanged(c.s, d, c.update, c.e)
@@ -425,7 +426,7 @@ func (c *signalEvaluation) withAttackRecorded(d decision.Decision) decision.Deci
 // only observed, the current mitigation stays, and the attack is recorded if further reports could
 // make a policy select it.
 func (c *signalEvaluation) finishWithoutDraft(d decision.Decision) decision.Decision {
-	if d.Verdict.Kind != policy.Observed {
+	if d.Verdict.Kind != record.Observed {
 		return d
 	}
 	if c.current != nil {
@@ -441,32 +442,32 @@ func (c *signalEvaluation) finishWithoutDraft(d decision.Decision) decision.Deci
 
 // reportMitigationStaysActive adds to the verdict on an observed signal that the attack's current
 // mitigation stays.
-func reportMitigationStaysActive(d *decision.Decision, current *policy.Mitigation) {
+func reportMitigationStaysActive(d *decision.Decision, current *record.Mitigation) {
 	d.Verdict.Mitigation = current.ID
 	d.Verdict.Reason.Text += fmt.Sprintf("; M%d stays until the attack ends or its lifetime is over", current.ID)
 }
 
 // recordIgnoredReport adds an event to the history of current, once for each reason code, stating
 // that reports of its attack no longer renew or escalate it.
-func recordIgnoredReport(d *decision.Decision, current *policy.Mitigation, cause reason.Reason, e policy.Entry) {
-	if slices.ContainsFunc(current.History, func(ev policy.Event) bool { return ev.What == policy.EventHeld && ev.Code == cause.Code }) {
+func recordIgnoredReport(d *decision.Decision, current *record.Mitigation, cause reason.Reason, e policy.Entry) {
+	if slices.ContainsFunc(current.History, func(ev record.Event) bool { return ev.What == record.EventHeld && ev.Code == cause.Code }) {
 		return
 	}
 	cp := *current
-	cp.AddEvent(policy.Event{At: e.At, What: policy.EventHeld, By: e.By, Code: cause.Code, Text: cause.Text + "; reports no longer renew it, and it takes no further step"})
+	cp.AddEvent(record.Event{At: e.At, What: record.EventHeld, By: e.By, Code: cause.Code, Text: cause.Text + "; reports no longer renew it, and it takes no further step"})
 	d.Mitigations, d.Changes = append(d.Mitigations, &cp), append(d.Changes, &policy.PutMitigation{Mitigation: &cp})
 }
 
 // endedByPersonVerb returns "rejected" or "withdrew", according to how a person ended m.
-func endedByPersonVerb(m *policy.Mitigation) string {
-	if m.End == policy.EndRejected {
+func endedByPersonVerb(m *record.Mitigation) string {
+	if m.End == record.EndRejected {
 		return "rejected"
 	}
 	return "withdrew"
 }
 
-func stillWithdrawnDecision(sig *attack.Signal, m *policy.Mitigation) decision.Decision {
-	if m.End == policy.EndRejected {
+func stillWithdrawnDecision(sig *attack.Signal, m *record.Mitigation) decision.Decision {
+	if m.End == record.EndRejected {
 		return decision.Observef(reason.NotApproved, m.ID, "M%d for attack %q was rejected by %s: start one manually, or send the attack under another id",
 			m.ID, sig.AttackID, m.EndedBy)
 	}
@@ -486,7 +487,7 @@ func (*Request) IsRequest() {}
 // offloadMayHideAttack reports whether a report may lack the vector or some targets of m merely
 // because a provider filters that traffic. It returns false if the detector has deliberately
 // revised its rules.
-func offloadMayHideAttack(m *policy.Mitigation, targets []netip.Prefix, vector attack.Vector, revised bool) bool {
+func offloadMayHideAttack(m *record.Mitigation, targets []netip.Prefix, vector attack.Vector, revised bool) bool {
 	if len(m.OffloadedTo()) == 0 || revised {
 		return false
 	}
@@ -502,7 +503,7 @@ func (c *signalEvaluation) handleDrill() (decision.Decision, bool) {
 	if c.sig.Kind == attack.SignalEnd {
 		return decision.Observef(reason.Drill, 0, format.DrillPrefix+"the end of attack %q of %s would have been recorded", c.sig.AttackID, c.sig.Source), true
 	}
-	c.update = &policy.PutAttack{Attack: policy.Attack{Source: c.sig.Source, AttackID: c.sig.AttackID, Seq: c.sig.Seq, At: c.e.At}}
+	c.update = &policy.PutAttack{Attack: record.Attack{Source: c.sig.Source, AttackID: c.sig.AttackID, Seq: c.sig.Seq, At: c.e.At}}
 	d, done := c.checkQuarantine()
 	if !done {
 		d = c.decideResponse()
@@ -515,15 +516,15 @@ func (c *signalEvaluation) handleDrill() (decision.Decision, bool) {
 func asPreview(code reason.Code, prefix string, d decision.Decision) decision.Decision {
 	would := "would not have been mitigated"
 	switch d.Verdict.Kind {
-	case policy.Mitigated:
+	case record.Mitigated:
 		would = "would have been mitigated with " + format.Plural(len(d.Mitigations[0].Rules), "rule")
-	case policy.Merged:
+	case record.Merged:
 		would = fmt.Sprintf("would have been merged into M%d", d.Verdict.Mitigation)
-	case policy.AwaitsApproval:
+	case record.AwaitsApproval:
 		would = "would have awaited approval with " + format.Plural(len(d.Mitigations[0].Rules), "rule")
-	case policy.Refused:
+	case record.Refused:
 		would = "would have been refused (" + string(d.Verdict.Reason.Code) + ")"
-	case policy.Observed, policy.Ended, policy.Retry:
+	case record.Observed, record.Ended, record.Retry:
 	}
 	return decision.Observef(code, 0, "%s%s: %s", prefix, would, d.Verdict.Reason.Text)
 }

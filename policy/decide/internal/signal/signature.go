@@ -1,7 +1,6 @@
 package signal
 
 import (
-	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide/internal/decision"
 	"github.com/tidegate/tidegate/policy/decide/internal/draft"
@@ -9,6 +8,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/selection"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 )
 
 // nextFallback returns the less precise fallback level that may succeed where the decision d did
@@ -67,7 +67,7 @@ func (c *signalEvaluation) reuseSignatures() {
 		if older && wasRevised(c.current) {
 			continue
 		}
-		follows := m.Phase == policy.Active && len(m.Causes) > 0 && !c.update.Attack.IsCause(m.Causes[0])
+		follows := m.Phase == record.Active && len(m.Causes) > 0 && !c.update.Attack.IsCause(m.Causes[0])
 		alike := attack.NearlyCovers(p.Variants, m.AttackMatches())
 		// Discards must not be widened, because that could block a service that only this detector
 		// sees.

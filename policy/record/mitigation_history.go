@@ -1,4 +1,4 @@
-package policy
+package record
 
 import (
 	"slices"
@@ -109,9 +109,9 @@ func (m *Mitigation) Has(kind EventKind) bool {
 	return slices.ContainsFunc(m.History, func(ev Event) bool { return ev.What == kind })
 }
 
-// withEntryIndex sets Index on the trailing events that have none yet, and returns the resulting
+// WithEntryIndex sets Index on the trailing events that have none yet, and returns the resulting
 // list. It does not modify its argument.
-func withEntryIndex(list []Event, index Index) []Event {
+func WithEntryIndex(list []Event, index Index) []Event {
 	if n := len(list); n == 0 || list[n-1].Index != 0 {
 		return list
 	}

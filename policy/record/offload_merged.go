@@ -1,8 +1,7 @@
-package policy
+package record
 
 import (
 	"fmt"
-	"iter"
 	"maps"
 	"net/netip"
 	"slices"
@@ -102,20 +101,6 @@ func (m *Mitigation) MergedInForce(yield func(*MergedRule) bool) {
 	}
 }
 
-// MergedRules yields the merged rules that are in force, each with its holder. ProviderRules shows
-// which of their destinations fit into the provider's quota.
-func (s *State) MergedRules() iter.Seq2[*Mitigation, *MergedRule] {
-	return func(yield func(*Mitigation, *MergedRule) bool) {
-		for m := range s.Offloaded() {
-			for r := range m.MergedInForce {
-				if !yield(m, r) {
-					return
-				}
-			}
-		}
-	}
-}
-
 const (
 	// minCoveredShare is the share of a match's ports and lengths that another match must include
 	// to count as a match for the same flood. A detector fits the ranges to each victim's samples
@@ -151,8 +136,8 @@ func countValues(ranges []flowspec.Range) (n float64) {
 	return n
 }
 
-// replaces reports whether r, a part of a merged rule, stops the flood that the rule own discards.
-func (r *ProviderRule) replaces(own *ProviderRule) bool {
+// ReplacesRule reports whether r, a part of a merged rule, stops the flood that the rule own discards.
+func (r *ProviderRule) ReplacesRule(own *ProviderRule) bool {
 	outer, _ := r.Rule.Match.Destination()
 	inner, _ := own.Rule.Match.Destination()
 	discards := own.Merged == nil && RateOf(&own.Rule) == 0
@@ -163,11 +148,11 @@ func (r *ProviderRule) replaces(own *ProviderRule) bool {
 // filters three quarters of the other traffic on a full circuit.
 const maxThinningChange = 4
 
-// levelWeights makes the weights of the rules for the victims of r comparable. A full circuit thins
+// LevelWeights makes the weights of the rules for the victims of r comparable. A full circuit thins
 // each attack, less so the more the provider filters, and a filtered attack is not measured again.
 // Each victim therefore weighs as much as the largest one within maxThinningChange. Otherwise single
 // victims that were measured late would displace the parts that stop several.
-func (r *MergedRule) levelWeights(own []ProviderRule) {
+func (r *MergedRule) LevelWeights(own []ProviderRule) {
 	rateOf := map[int]flowspec.BytesPerSecond{} // the victim's rate, by index in own
 	for i := range own {
 		o, _ := own[i].Mitigation.OffloadTo(r.Upstream)
@@ -182,20 +167,20 @@ func (r *MergedRule) levelWeights(own []ProviderRule) {
 	}
 }
 
-// mergedProviderRules returns the FlowSpec rules of the merged rule r, which the mitigation holder
+// MergedProviderRules returns the FlowSpec rules of the merged rule r, which the mitigation holder
 // stores. The relief of each is the sum over the rules in the argument own that it replaces.
-func mergedProviderRules(holder *Mitigation, r *MergedRule, own []ProviderRule, prof *profile.Profile) []ProviderRule {
+func MergedProviderRules(holder *Mitigation, r *MergedRule, own []ProviderRule, prof *profile.Profile) []ProviderRule {
 	var rules []flowspec.Rule
 	for _, destination := range r.Destinations {
 		if match, err := r.Match.WithDestination(destination); err == nil {
 			rules = append(rules, flowspec.Rule{Match: match, Actions: []flowspec.Action{flowspec.Discard()}})
 		}
 	}
-	out := fitRulesToProfile(holder, rules, 0, prof)
+	out := FitRulesToProfile(holder, rules, 0, prof)
 	for i := range out {
 		out[i].Merged = r
 		for j := range own {
-			if out[i].replaces(&own[j]) {
+			if out[i].ReplacesRule(&own[j]) {
 				out[i].Relief += own[j].Relief
 				out[i].weight += own[j].weight
 			}

@@ -2,7 +2,7 @@
 // QuarantinedRule stores a BGP notification only as text, and all nodes must agree on whether the
 // quarantine applies.
 
-package policy
+package record
 
 import "strings"
 

@@ -1,8 +1,10 @@
-package policy
+package record
 
 import (
+	"math"
 	"time"
 
+	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy/reason"
 )
 
@@ -39,4 +41,16 @@ type Verdict struct {
 	// Omitted holds the warnings about signatures for which no rule was created. It is empty if
 	// each signature got a rule. The text of Reason also contains these warnings.
 	Omitted string `level:"6"`
+}
+
+// MaxProposedLimit caps a proposed rate limit, in bits per second, so that a rule can encode it. It
+// is higher than the capacity of any circuit.
+const MaxProposedLimit = 1e14
+
+// RoundLimit rounds a rate in bits per second down to three significant digits, with a minimum of 8
+// kbit/s, and returns it in bytes per second.
+func RoundLimit(bits float64) flowspec.BytesPerSecond {
+	bits = max(math.Round(bits), 8000)
+	unit := math.Pow10(int(math.Log10(bits)) - 2)
+	return flowspec.BytesPerSecond(math.Floor(bits/unit) * unit / 8)
 }

@@ -1,8 +1,7 @@
-package policy
+package record
 
 import (
 	"fmt"
-	"iter"
 	"net/netip"
 	"slices"
 
@@ -114,22 +113,14 @@ func (m *Mitigation) RouteNotes() []string {
 	return notes
 }
 
-// PartlyEnforced yields the active mitigations that have a Shortfall, in ID order.
-func (s *State) PartlyEnforced() iter.Seq[*Mitigation] {
-	return unwrapMitigations(s.partlyEnforced.Values())
-}
-
-// PartlyEnforcedCount returns the number of active mitigations that have a Shortfall.
-func (s *State) PartlyEnforcedCount() int { return s.partlyEnforced.N }
-
 // Suppresses reports whether an overlap prevents r, a rule of m, from being advertised.
 func (m *Mitigation) Suppresses(r *flowspec.Rule) bool {
 	return len(r.Actions) > 0 && slices.ContainsFunc(m.Overlaps, func(o Overlap) bool { return o.suppressesRule() && o.Rule.Match.Equal(r.Match) })
 }
 
-// claims yields a Claim for each route that is advertised on behalf of m, including the routes of
+// Claims yields a Claim for each route that is advertised on behalf of m, including the routes of
 // kept steps and the extra rules for overlaps.
-func (m *Mitigation) claims(yield func(Claim) bool) {
+func (m *Mitigation) Claims(yield func(Claim) bool) {
 	for step := range m.InForce {
 		for i := range step.Rules {
 			if r := &step.Rules[i]; !m.Suppresses(r) && !yield(Claim{Mitigation: step, Rule: r}) {
@@ -150,7 +141,7 @@ func (m *Mitigation) claims(yield func(Claim) bool) {
 func (m *Mitigation) Keys() []flowspec.Key {
 	step := *m
 	step.Kept = nil
-	keys := step.claimKeys()
+	keys := step.ClaimKeys()
 	for _, o := range m.Overlaps {
 		if o.Kind == OverlapCovered && m.Action.Kind != attack.RTBH {
 			keys = append(keys, o.Via.Key())
@@ -159,10 +150,10 @@ func (m *Mitigation) Keys() []flowspec.Key {
 	return keys
 }
 
-// claimKeys returns the route keys of m.claims, in the same order.
-func (m *Mitigation) claimKeys() []flowspec.Key {
+// ClaimKeys returns the route keys of m.claims, in the same order.
+func (m *Mitigation) ClaimKeys() []flowspec.Key {
 	keys := make([]flowspec.Key, 0, len(m.Rules))
-	for o := range m.claims {
+	for o := range m.Claims {
 		keys = append(keys, o.Mitigation.Action.Key(o.Rule))
 	}
 	return keys

@@ -1,6 +1,7 @@
-package policy
+package record
 
 import (
+	"cmp"
 	"math"
 	"net/netip"
 	"strings"
@@ -243,11 +244,11 @@ func (m *Mitigation) Announced() bool { return m.Phase == Active || m.Phase == E
 
 // Finish moves m to phase Over and records the cause. It modifies m, so m must be a copy that no
 // State holds.
-func (m *Mitigation) Finish(end EndCause, note string, e Entry) {
+func (m *Mitigation) Finish(end EndCause, note string, at time.Time, by Principal) {
 	m.Phase = Over
 	m.End = end
-	m.EndedAt = e.At
-	m.EndedBy = e.By
+	m.EndedAt = at
+	m.EndedBy = by
 	m.EndNote = note
 }
 
@@ -302,4 +303,63 @@ func AddressCount(prefixes []netip.Prefix) float64 {
 		sum += math.Ldexp(1, p.Addr().BitLen()-p.Bits())
 	}
 	return sum
+}
+
+// maxDoublings limits how often the hold-down time of a mitigation (QuietTime) or of a scrubber is
+// doubled. Each grows to at most eight times its base value.
+const maxDoublings = 3
+
+// QuietTime returns the hold-down time of m: how long it stays announced after its attack has
+// ended. The policy's value doubles each time the attack resumes, to at most eight times the
+// original value.
+func (m *Mitigation) QuietTime() time.Duration { return m.Quiet << min(m.Pulses, maxDoublings) }
+
+// Due returns the earliest time at which a timer of m fires. The timers are its expiry, the end of
+// its hold-down time, the start or end of an upstream probe (see Hold), an approval or canary
+// deadline, and a scheduled narrowing.
+func (m *Mitigation) Due() time.Time {
+	due := m.Expires
+	if m.Phase == Ending && m.EndsAt.Before(due) {
+		due = m.EndsAt
+	}
+	if (m.Held() || m.Idle()) && m.Hold.Until.Before(due) {
+		due = m.Hold.Until
+	}
+	if m.Awaits.Kind != "" && m.Awaits.Until.Before(due) {
+		due = m.Awaits.Until
+	}
+	if m.NarrowingDue(due) {
+		due = m.NarrowAt
+	}
+	if m.CanaryUndecided(due) {
+		due = m.Canary.Until
+	}
+	return due
+}
+
+// NarrowingDue reports whether m is due to be narrowed to its remaining attacks at the given time.
+func (m *Mitigation) NarrowingDue(at time.Time) bool {
+	return m.Phase == Active && !m.NarrowAt.IsZero() && !m.NarrowAt.After(at)
+}
+
+// Family returns the address family of the rules of m. Without rules, it uses the first target, and
+// defaults to IPv4.
+func (m *Mitigation) Family() flowspec.Family {
+	if len(m.Rules) > 0 {
+		return m.Rules[0].Match.Family
+	}
+	return cmp.Or(space.FamilyOfFirst(m.Targets), flowspec.IPv4)
+}
+
+// Audience is a comparable key for the recipients of a mitigation's routes. Mitigations with equal
+// Audiences have the same Receivers in every State.
+type Audience struct {
+	kind           wanted.Kind
+	family         flowspec.Family
+	groups, canary string
+}
+
+// Audience returns the key that identifies the recipients of the routes of m.
+func (m *Mitigation) Audience() Audience {
+	return Audience{m.Action.RouteKind(), m.Family(), strings.Join(m.Reach(), " "), m.Canary.Router}
 }

@@ -1,4 +1,4 @@
-package policy
+package record
 
 import (
 	"fmt"
@@ -64,22 +64,4 @@ func matchesNewConnections(m *flowspec.Match) (ports string, yes bool) {
 // a customer, because the customer is renumbering from its link addresses to those prefixes.
 func CutsOffMovedText(at []netip.Prefix, customer string) string {
 	return fmt.Sprintf("customer %s moves from the addresses of its links to %s, and discarding everything there cuts off all who are behind it", customer, space.List(at))
-}
-
-// CutsOff returns a warning if m blocks legitimate traffic in a way that its targets do not reveal,
-// or "" if it does not. There are two such cases: m discards all new TCP connections (see
-// Mitigation.CutsOff), or m discards all traffic to prefixes to which the customer is renumbering
-// from its link addresses. A diversion gets a warning too, because it reroutes a whole prefix.
-func (s *State) CutsOff(m *Mitigation) string {
-	if m.Action.Divert {
-		return fmt.Sprintf("this diverts all traffic to %s through %s, declared services included; it takes minutes to start and to end; %s",
-			space.List(m.Cut.Pieces), m.Action.Upstreams, DiversionROACaution)
-	}
-	if text := m.CutsOff(); text != "" || !m.TakesAll() {
-		return text
-	}
-	if at := s.MovedPrefixes(m.Customer, m.Cut.Pieces); len(at) > 0 {
-		return CutsOffMovedText(at, string(m.Customer))
-	}
-	return ""
 }

@@ -1,10 +1,8 @@
-package policy
+package record
 
 import (
 	"encoding/binary"
 	"fmt"
-	"iter"
-	"math"
 	"time"
 
 	"github.com/tidegate/tidegate/internal/lib/format"
@@ -12,6 +10,69 @@ import (
 	"github.com/tidegate/tidegate/policy/reason"
 	"github.com/tidegate/tidegate/policy/table"
 )
+
+// AskKind identifies the operation on a mitigation that awaits approval.
+type AskKind string
+
+// The kinds of PendingApproval.
+const (
+	AskStart  AskKind = "start"  // the mitigation is Pending
+	AskStep   AskKind = "step"   // the next escalation step
+	AskRelax  AskKind = "relax"  // de-escalation by one step, in phase Ending
+	AskExtend AskKind = "extend" // a longer lifetime
+)
+
+// PendingApproval describes one operation on a mitigation that awaits approval. No part of the
+// operation is applied until it is approved.
+type PendingApproval struct {
+	Kind AskKind // empty if nothing awaits approval
+	// Step is the index of the requested step in Mitigation.Ladder. It applies to AskStep and
+	// AskRelax.
+	Step int
+	// Lifetime is the requested lifetime, counted from the approval. It is set for AskExtend, and
+	// for a change that specifies a lifetime.
+	Lifetime time.Duration
+	Why      reason.Reason
+	By       Principal // the requester
+	At       time.Time
+	Until    time.Time // expiry time of the request
+}
+
+// DescribeApproval returns a short description of the operation on m that the approval request a
+// asks for.
+func (m *Mitigation) DescribeApproval(a PendingApproval) string {
+	switch a.Kind {
+	case AskStart:
+		return fmt.Sprintf("the start with %s", format.Plural(len(m.Rules), m.Action.RouteWord()))
+	case AskStep, AskRelax:
+		if a.Step >= 0 && a.Step < len(m.Ladder) {
+			return fmt.Sprintf("step %d of %d, %s", a.Step+1, len(m.Ladder), m.Ladder[a.Step].Action)
+		}
+	case AskExtend:
+		return fmt.Sprintf("a lifetime of %s from the approval on", reason.Span(a.Lifetime))
+	}
+	return "nothing"
+}
+
+// Asked returns a short description of the operation on m that awaits approval.
+func (m *Mitigation) Asked() string { return m.DescribeApproval(m.Awaits) }
+
+// CapByBreakGlass returns t, or m.BreakGlassUntil if that is set and earlier than t.
+func (m *Mitigation) CapByBreakGlass(t time.Time) time.Time {
+	if !m.BreakGlassUntil.IsZero() && t.After(m.BreakGlassUntil) {
+		return m.BreakGlassUntil
+	}
+	return t
+}
+
+// BreakGlass reports whether a required approval was bypassed for m.
+func (m *Mitigation) BreakGlass() bool { return !m.BreakGlassUntil.IsZero() }
+
+// NeverAnnounced reports whether m has never been announced, because its start awaits approval or
+// because it ended without that approval.
+func (m *Mitigation) NeverAnnounced() bool {
+	return m.Phase == Pending || m.Phase == Over && m.Awaits.Kind == AskStart
+}
 
 // ApprovalID identifies a PendingRequest. IDs start at 1, and their text form is "A1".
 type ApprovalID uint64
@@ -85,14 +146,6 @@ const (
 	MaxClosedOrders = 256
 )
 
-// PutOrder adds or replaces a PendingRequest.
-type PutOrder struct{ Order PendingRequest }
-
-func (*PutOrder) isChange() {}
-func (*PutOrder) isRecord() {}
-
-func (c *PutOrder) auditObject() string { return fmt.Sprintf("Approval/A%d", c.Order.ID) }
-
 // What returns a short description of the changes that the request would make.
 func (o *PendingRequest) What() string {
 	if o.Kind == OrderWithdrawAll {
@@ -106,86 +159,7 @@ func (o *PendingRequest) What() string {
 		o.Effect.Changed, o.Effect.Removed, format.Plural(o.Effect.Removals, "removal"), format.Plural(o.Effect.Ended, "mitigation"))
 }
 
-// NothingToWithdraw reports whether all mitigations that the withdrawal request covers have ended.
-func (o *PendingRequest) NothingToWithdraw(s *State) bool {
-	active, pending := s.Active(), s.Pending()
-	if o.Customer != "" {
-		active, pending = s.ActiveOf(o.Customer), s.PendingOf(o.Customer)
-	}
-	for _, list := range [...]iter.Seq[*Mitigation]{active, pending} {
-		for m := range list {
-			if m.ID <= o.UpTo {
-				return false
-			}
-			break // The list is in ID order, so the remaining IDs are higher still.
-		}
-	}
-	return true
-}
-
-// hasObsoleteWithdrawal reports whether a withdrawal awaits approval although all its mitigations
-// have ended. Obsolete apply requests are detected when documents change.
-func (s *State) hasObsoleteWithdrawal() bool {
-	for o := range s.OpenOrders() {
-		if o.Kind == OrderWithdrawAll && o.NothingToWithdraw(s) {
-			return true
-		}
-	}
-	return false
-}
-
-// putRequest adds or replaces a PendingRequest and updates its indexes.
-func (s *State) putRequest(o *PendingRequest) error {
-	if o.ID == 0 || o.ID == math.MaxUint64 || o.Status == "" {
-		return fmt.Errorf("cannot store approval request %d with status %q: %w", o.ID, o.Status, ErrBadChange)
-	}
-	k := table.NumberKey(uint64(o.ID))
-	if old, ok := s.requests.Get(k); ok {
-		s.removeRequest(old)
-	}
-	s.requests.Set(k, o)
-	if o.Status == OrderPending {
-		s.openRequests.Set(append(table.AppendTime(nil, o.Until), k...), o)
-	} else {
-		s.closedRequests.Set(o.closedKey(), o)
-	}
-	s.nextApprovalID = max(s.nextApprovalID, o.ID+1)
-	return nil
-}
-
-// closedKey returns the key of o in State.closedRequests.
-func (o *PendingRequest) closedKey() []byte {
+// ClosedKey returns the key of o in State.closedRequests.
+func (o *PendingRequest) ClosedKey() []byte {
 	return binary.BigEndian.AppendUint64(table.NumberKey(uint64(o.Changed)), uint64(o.ID))
 }
-
-func (s *State) removeRequest(o *PendingRequest) {
-	k := table.NumberKey(uint64(o.ID))
-	s.requests.Remove(k)
-	s.openRequests.Remove(append(table.AppendTime(nil, o.Until), k...))
-	s.closedRequests.Remove(o.closedKey())
-}
-
-// pruneRequests removes the earliest decided requests until at most MaxClosedOrders remain.
-func (s *State) pruneRequests() {
-	for s.closedRequests.N > MaxClosedOrders {
-		_, o, _ := s.closedRequests.Min()
-		s.removeRequest(o)
-	}
-}
-
-// Order returns the PendingRequest with the given ID.
-func (s *State) Order(id ApprovalID) (*PendingRequest, bool) {
-	return s.requests.Get(table.NumberKey(uint64(id)))
-}
-
-// Orders yields the stored PendingRequests, both open and decided, in ID order.
-func (s *State) Orders() iter.Seq[*PendingRequest] { return s.requests.Values() }
-
-// OpenOrders yields the requests that await approval, in order of expiry.
-func (s *State) OpenOrders() iter.Seq[*PendingRequest] { return s.openRequests.Values() }
-
-// OpenOrderCount returns the number of PendingRequests that await approval.
-func (s *State) OpenOrderCount() int { return s.openRequests.N }
-
-// NextApprovalID returns the ID for the next PendingRequest. IDs are never reused.
-func (s *State) NextApprovalID() ApprovalID { return s.nextApprovalID }
