@@ -41,7 +41,8 @@ type layer struct {
 var layers = []layer{
 	// The parsers compile their regular expressions on first use, under a sync.Once, because most
 	// commands need none.
-	{path: "bgp/flowspec", pure: true, libraries: []string{"sync"}},
+	{path: "internal/config/spelling", pure: true, libraries: []string{"sync"}},
+	{path: "bgp/flowspec", pure: true},
 	// This package generates random rules for tests. Randomness is not pure, so it is a separate
 	// layer, which production code may not import.
 	{path: "internal/testing/flowspectest", may: []string{"bgp/flowspec"}},
@@ -98,6 +99,11 @@ var layers = []layer{
 		},
 		pure: true, libraries: []string{"sync", "reflect", "github.com/gaissmai/bart"},
 	},
+	// The leader's memory of signals. Previews read a part of it concurrently, under a mutex.
+	{
+		path: "policy/schedule", may: []string{"policy", "policy/decide", "policy/attack", "policy/reason", "bgp/flowspec"},
+		pure: true, libraries: []string{"sync"},
+	},
 	// Test helpers for policy and policy/decide. The binary does not link them.
 	{path: "policy/internal/hashedtest", may: []string{"policy", "policy/inventory"}},
 	{path: "proto/tidegate/v1"},
@@ -124,8 +130,9 @@ var layers = []layer{
 		"internal/notify/mail", "policy", "policy/decide", "policy/attack", "policy/inventory", "policy/links", "policy/reason",
 		"policy/space", "proto/tidegate/v1",
 	}},
-	// The commands. cmd/tidegate may import everything, and its larger parts are separate packages.
+	// The commands. They may import everything, unlike the packages that serve them.
 	{path: "cmd/tidegate", may: []string{anything}},
+	{path: "internal/cli", may: []string{anything}},
 	{path: "internal/cli/client", may: []string{
 		"api", "api/auth", "internal/config/manifest", "internal/config/strict", "policy/reason", "proto/tidegate/v1",
 	}},
@@ -219,6 +226,7 @@ var layers = []layer{
 	{path: "internal/line/ports", may: []string{"internal/traffic/signature", "internal/flow/decode", "proto/tidegate/v1"}},
 	{path: "internal/flow/missingfields", pure: true},
 	{path: "internal/lib/format", pure: true},
+	{path: "internal/display", pure: true},
 	{path: "internal/display/manual"},
 	{path: "internal/config/userinput", may: []string{"bgp/flowspec"}},
 	{path: "internal/importer", may: []string{"bgp/flowspec", "policy/inventory", "policy/reason", "proto/tidegate/v1"}},
@@ -350,7 +358,7 @@ var layers = []layer{
 
 // helpers lists small packages that import at most bgp/flowspec. Every layer may import them,
 // except that a pure layer may import only the pure ones.
-var helpers = []string{"internal/lib/atomicfile", "internal/flow/topdst", "internal/flow/missingfields", "internal/lib/format", "internal/line/congestion", "internal/lib/sleep", "internal/config/userinput", "policy/ident"}
+var helpers = []string{"internal/display", "internal/config/spelling", "internal/lib/atomicfile", "internal/flow/topdst", "internal/flow/missingfields", "internal/lib/format", "internal/line/congestion", "internal/lib/sleep", "internal/config/userinput", "policy/ident"}
 
 // pureStandard lists the standard library packages that a pure package may import. It excludes I/O,
 // randomness, logging and anything that blocks. Package time is listed for durations, and the
@@ -563,6 +571,23 @@ func TestBinaryLinksNoTestCode(t *testing.T) {
 		forTests := isUnder(path, "integration") || isUnder(path, "internal/testing") || strings.HasSuffix(path, "test")
 		if ours && forTests {
 			t.Errorf("the binary links %s, which is for tests", path)
+		}
+	}
+}
+
+// TestCoreImportsNoLaterStage checks that policy, controller and bgp use nothing of api, and of
+// internal only the small libraries and the parsers of single values.
+func TestCoreImportsNoLaterStage(t *testing.T) {
+	for _, pkg := range listPackages(t) {
+		top, _, _ := strings.Cut(strings.TrimPrefix(pkg.ImportPath, modulePath), "/")
+		if !slices.Contains([]string{"policy", "controller", "bgp"}, top) {
+			continue
+		}
+		for _, imp := range pkg.Imports {
+			later := isUnder(imp, modulePath+"api") || isUnder(imp, modulePath+"internal")
+			if later && !isUnder(imp, modulePath+"internal/lib") && imp != modulePath+"internal/config/spelling" {
+				t.Errorf("%s imports %s, which is a later stage", pkg.ImportPath, imp)
+			}
 		}
 	}
 }
