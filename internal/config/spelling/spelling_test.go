@@ -1,6 +1,7 @@
 package spelling_test
 
 import (
+	"bytes"
 	"fmt"
 	"os"
 	"regexp"
@@ -81,6 +82,7 @@ func TestDocumentedFormatsParse(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	page, _, _ = bytes.Cut(page, []byte("\n## Ambiguous rates")) // The later tables have other columns.
 	refusals, err := os.ReadFile("testdata/refused.md")
 	if err != nil {
 		t.Fatal(err)
