@@ -435,6 +435,7 @@ func (m *Mail) addStatus(in *pb.Incident, zone *time.Location) {
 func reportSource(id string, m *record.Mitigation) report.Source {
 	out := &pb.Mitigation{Id: id, Customer: string(m.Customer), Vector: string(m.Vector), Created: timestamppb.New(m.Created), Phase: "active", End: string(m.End)}
 	out.Action = &pb.Action{Upstream: m.Action.Upstreams, Diversion: &pb.Action_Divert{Divert: m.Action.Divert}}
+	out.Action.Scrubber = m.Action.Scrubber // The report then hides the action of the rules.
 	out.Policy = m.Policy
 	out.By = string(m.By)
 	out.Expires = timestamppb.New(m.Expires)

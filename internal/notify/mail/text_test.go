@@ -1,6 +1,7 @@
 package mail
 
 import (
+	"fmt"
 	"log/slog"
 	"net/netip"
 	"os"
@@ -159,6 +160,29 @@ func TestUpstreamBlackholeMailNamesProvider(t *testing.T) {
 				t.Errorf("language %s: mail lacks %q:\n%s\n%s", language, text, got.Subject, got.Body)
 			}
 		}
+	}
+}
+
+// TestTemplateDataHidesScrubber checks that no template can print the name or the route target of
+// a scrubber, which the API hides from customers too.
+func TestTemplateDataHidesScrubber(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t, func(*inventory.Customer) {})
+	rule, err := flowspec.ParseRule("dst 203.0.113.10/32 proto udp => redirect 65001:4711")
+	if err != nil {
+		t.Fatal(err)
+	}
+	targets, now := []netip.Prefix{netip.MustParsePrefix("203.0.113.10/32")}, w.State().At()
+	if err := w.Put(&policy.PutMitigation{Mitigation: &record.Mitigation{
+		ID: 1, Origin: record.FromOperator, Phase: record.Active, Customer: "uni-a", Targets: targets, Cut: record.Cut{Pieces: targets},
+		Rules: []flowspec.Rule{rule}, Action: attack.Scrub("centre-one"), Created: now, Lifetime: time.Hour, Expires: now.Add(time.Hour),
+	}}); err != nil {
+		t.Fatal(err)
+	}
+	c, _ := w.State().Customer("uni-a")
+	data := fmt.Sprintf("%+v", mitigationMailData(&customerMail{customer: c, notices: slices.Collect(w.State().Notices())}, time.UTC))
+	if !strings.Contains(data, "divert to a scrubber") || strings.Contains(data, "4711") || strings.Contains(data, "centre-one") {
+		t.Errorf("template data = %s, want a diversion without the scrubber's name and route target", data)
 	}
 }
 
