@@ -21,6 +21,7 @@ import (
 	"log/slog"
 	"maps"
 	"net/http"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -399,10 +400,10 @@ func (n *Notifier) postToReceivers(ctx context.Context, alerts []Alert) {
 		}
 		switch err := errs[i]; {
 		case err != nil && !n.failingReceivers[to.URL]:
-			n.deps.Logger.Warn("cannot deliver alerts to receiver", "url", to.URL, "error", err)
+			n.deps.Logger.Warn("cannot deliver alerts to receiver", "receiver", to.host(), "error", err)
 			n.failingReceivers[to.URL] = true
 		case err == nil && n.failingReceivers[to.URL]:
-			n.deps.Logger.Info("alert delivery to receiver restored", "url", to.URL)
+			n.deps.Logger.Info("alert delivery to receiver restored", "receiver", to.host())
 			delete(n.failingReceivers, to.URL)
 		}
 	}
@@ -428,6 +429,9 @@ func (n *Notifier) post(ctx context.Context, to Receiver, body []byte) error {
 		req.Header.Set(signing.SignatureHeader, signing.Sign([]byte(to.Key), now, body))
 	}
 	resp, err := n.deps.Client.Do(req)
+	if withURL, ok := errors.AsType[*url.Error](err); ok {
+		return withURL.Err // The path and query of a webhook may hold a secret.
+	}
 	if err != nil {
 		return fmt.Errorf("cannot send alerts: %w", err)
 	}

@@ -394,6 +394,20 @@ func TestPostUsesBasicAuthentication(t *testing.T) {
 	}
 }
 
+// TestLogOmitsPathAndQueryOfReceiver checks that a failed delivery logs only the receiver's host,
+// because chat services put their tokens into the URL.
+func TestLogOmitsPathAndQueryOfReceiver(t *testing.T) {
+	t.Parallel()
+	s := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
+	defer s.Close()
+	var logged strings.Builder
+	n := New(Config{Receivers: []Receiver{{URL: s.URL + "/hooks/in-path?token=in-query"}}}, Deps{Logger: slog.New(slog.NewTextHandler(&logged, nil))})
+	n.postToReceivers(t.Context(), []Alert{heartbeatAlert()})
+	if got := logged.String(); !strings.Contains(got, s.Listener.Addr().String()) || strings.Contains(got, "in-path") || strings.Contains(got, "in-query") {
+		t.Errorf("log = %q, want the host without the path and the query", got)
+	}
+}
+
 // TestPostSignsBodyWithReceiverKey checks that a webhook can verify the signature of a request if
 // and only if it has the same key as the sender.
 func TestPostSignsBodyWithReceiverKey(t *testing.T) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/url"
 	"sync"
@@ -43,10 +42,6 @@ func (n *Notifier) Test(ctx context.Context, severity, by string) []*pb.AlertDel
 		out = append(out, delivery)
 		wg.Go(func() {
 			err := send()
-			if withURL, ok := errors.AsType[*url.Error](err); ok {
-				// The URL is removed from the error, because the path of a webhook may be a secret.
-				err = withURL.Err
-			}
 			if err != nil && ctx.Err() != nil {
 				delivery.Error = fmt.Sprintf("no response within %s", testTimeout)
 			} else if err != nil {
