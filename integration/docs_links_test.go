@@ -20,7 +20,8 @@ const repositoryURL = "https://github.com/tidegate/tidegate/blob/main/"
 // repository exists, for example in alerts, errors, help texts, packaging and comments.
 func TestLinksToDocs(t *testing.T) {
 	t.Parallel()
-	checkLinks(t, gitGrep(t, "--untracked", "docs/"))
+	// The fixtures of earlier builds, and their recorder, cite the manuals of those builds.
+	checkLinks(t, gitGrep(t, "--untracked", "docs/", "--", ":!integration/upgrade/testdata", ":!integration/upgrade/record_test.go"))
 }
 
 // TestLinksOfLastReleaseResolve checks the links to the manual in the last release's alert rules

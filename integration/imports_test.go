@@ -248,7 +248,7 @@ var layers = []layer{
 		"bgp/flowspec", "controller", "internal/flow", "policy", "policy/decide", "policy/inventory", "policy/links",
 		"policy/space",
 	}},
-	{path: "internal/detect/rollout", may: []string{"internal/monitor/collectorhealth", "policy", "policy/decide", "policy/inventory", "policy/space", "proto/tidegate/v1"}},
+	{path: "internal/detect/rollout", may: []string{"internal/monitor/collectorhealth", "policy", "policy/attack", "policy/decide", "policy/inventory", "policy/space", "proto/tidegate/v1"}},
 	{path: "internal/monitor/collectorhealth", may: []string{"internal/line/ports", "internal/router/telemetry/snmp", "policy/inventory", "internal/detect/shard", "policy", "proto/tidegate/v1"}},
 	{path: "internal/line/probes", may: []string{"bgp/flowspec", "policy", "policy/attack", "policy/inventory", "proto/tidegate/v1"}},
 	{path: "internal/collector/heartbeat", may: []string{
