@@ -70,7 +70,7 @@ func (s *shell) run(dir, stdin string, args ...string) (code int, stdout, stderr
 	env := map[string]string{"TIDEGATE_SERVER": s.server, "TIDEGATE_TLS_DIR": dir}
 	maps.Copy(env, s.env)
 	a := &cli.App{Stdin: strings.NewReader(stdin), Stdout: &out, Stderr: &errs, Env: func(k string) string { return env[k] }, Now: time.Now, Location: time.UTC}
-	code = run(a, s.t.Context(), args)
+	code = run(s.t.Context(), a, args)
 	return code, out.String(), errs.String()
 }
 

@@ -26,7 +26,7 @@ func main() {
 		Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Env: os.Getenv, Now: time.Now, Location: time.Local,
 		SystemNodeDir: newnode.SystemDir,
 	}
-	os.Exit(run(a, ctx, os.Args[1:]))
+	os.Exit(run(ctx, a, os.Args[1:]))
 }
 
 // interruptedError is the cancellation cause of the main context after SIGINT or SIGTERM.

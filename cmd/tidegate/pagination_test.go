@@ -55,7 +55,7 @@ func TestLargePlanRaisesDefaultTimeout(t *testing.T) {
 		var out bytes.Buffer
 		a := &cli.App{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &out, Env: func(string) string { return "" }, Now: time.Now, Location: time.UTC}
 		// Plan reads the file before it fails for lack of a server.
-		run(a, t.Context(), append([]string{"plan", "-f", file}, row.args...))
+		run(t.Context(), a, append([]string{"plan", "-f", file}, row.args...))
 		if a.Timeout != row.want {
 			t.Errorf("plan %v: timeout = %s, want %s\n%.300s", row.args, a.Timeout, row.want, out.String())
 		}

@@ -143,7 +143,7 @@ func reasonCodesTopic() *cobra.Command {
 }
 
 // run executes one command line and returns the exit code.
-func run(a *cli.App, ctx context.Context, args []string) int {
+func run(ctx context.Context, a *cli.App, args []string) int {
 	root := rootCommand(a)
 	root.SetArgs(args)
 	root.SetIn(a.Stdin)

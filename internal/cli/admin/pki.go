@@ -159,7 +159,7 @@ by older versions. It queries the cluster for revocations.`, cli.ExactArgs(),
 			if err != nil {
 				return err
 			}
-			known, err := fetchClusterCertificates(a, ctx, ca.Cluster)
+			known, err := fetchClusterCertificates(ctx, a, ca.Cluster)
 			if err != nil {
 				a.PrintNotice("cannot determine which certificates are revoked: " + status.Convert(err).Message())
 			}
@@ -176,7 +176,7 @@ const revocationTimeout = 2 * time.Second
 
 // fetchClusterCertificates returns the certificates that the cluster has seen or revoked. It fails
 // if --tls-dir belongs to a cluster with a different name.
-func fetchClusterCertificates(a *cli.App, ctx context.Context, cluster string) (known *pb.ListCertificatesResponse, err error) {
+func fetchClusterCertificates(ctx context.Context, a *cli.App, cluster string) (known *pb.ListCertificatesResponse, err error) {
 	if len(a.Servers) == 0 {
 		return nil, errors.New("no server is specified; set --server")
 	}
@@ -274,7 +274,7 @@ node has seen. Certificates issued afterwards are valid.
 			}
 			req := &pb.RevokeCertificatesRequest{RequestId: w.EnsureRequestID(a), Reason: reason, Identity: args[0], Serials: serials}
 			if len(serials) == 0 {
-				if req.Identity, req.Serials, err = findCertificates(a, ctx, c, args[0], dir); err != nil {
+				if req.Identity, req.Serials, err = findCertificates(ctx, a, c, args[0], dir); err != nil {
 					return err
 				}
 			}
@@ -294,7 +294,7 @@ node has seen. Certificates issued afterwards are valid.
 // findCertificates returns the identity and serial numbers that the argument of "pki revoke" refers
 // to. The argument is a certificate's path or ROLE/NAME. For ROLE/NAME, it combines the unexpired
 // certificates in the CA's list with those that the nodes have seen.
-func findCertificates(a *cli.App, ctx context.Context, c *client.Client, arg, dir string) (identity string, serials []string, err error) {
+func findCertificates(ctx context.Context, a *cli.App, c *client.Client, arg, dir string) (identity string, serials []string, err error) {
 	if _, err := auth.ParseIdentity(arg); err != nil || strings.HasSuffix(arg, ".pem") {
 		return readCertificateIdentity(arg)
 	}

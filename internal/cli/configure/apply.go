@@ -82,10 +82,10 @@ func ApplyCommand(a *cli.App) *cobra.Command {
 					return err
 				}
 			}
-			if err := checkUnmergedImports(a, ctx, docs, true); err != nil {
+			if err := checkUnmergedImports(ctx, a, docs, true); err != nil {
 				return err
 			}
-			if err := printRPKIFindingsWithCluster(a, ctx, vrps, docs); err != nil {
+			if err := printRPKIFindingsWithCluster(ctx, a, vrps, docs); err != nil {
 				return err
 			}
 			if w.Reason == "" {
@@ -95,7 +95,7 @@ func ApplyCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return applyDocuments(a, ctx, p, &pb.ApplyRequest{
+			return applyDocuments(ctx, a, p, &pb.ApplyRequest{
 				RequestId: w.EnsureRequestID(a), Reason: w.Reason, Documents: docs, Deletes: deletes, Prune: f.Prune, AllowRemovals: f.AllowRemovals, BreakGlass: breakGlass,
 			}, f.Loaded)
 		})
@@ -110,7 +110,7 @@ func ApplyCommand(a *cli.App) *cobra.Command {
 // applyDocuments sends an apply request and prints its result. The argument loaded holds the
 // documents as they were read from files. If it is not empty, validation errors include their
 // positions in those files.
-func applyDocuments(a *cli.App, ctx context.Context, p *output.Printer, req *pb.ApplyRequest, loaded []*manifest.Document) error {
+func applyDocuments(ctx context.Context, a *cli.App, p *output.Printer, req *pb.ApplyRequest, loaded []*manifest.Document) error {
 	if !a.TimeoutGiven && api.GoesInParts(pb.InventoryService_Apply_FullMethodName, req) {
 		a.Timeout = max(a.Timeout, api.PartsTimeout)
 	}
@@ -142,10 +142,10 @@ func PlanCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := checkUnmergedImports(a, ctx, docs, false); err != nil {
+			if err := checkUnmergedImports(ctx, a, docs, false); err != nil {
 				return err
 			}
-			if err := printRPKIFindingsWithCluster(a, ctx, vrps, docs); err != nil {
+			if err := printRPKIFindingsWithCluster(ctx, a, vrps, docs); err != nil {
 				return err
 			}
 			var saved routerBackups
@@ -156,7 +156,7 @@ func PlanCommand(a *cli.App) *cobra.Command {
 			}
 			return a.WithClientAndTimeout(ctx, func(ctx context.Context, c *client.Client) error {
 				plan := &pb.PlanRequest{Documents: docs, Deletes: deletes, Prune: f.Prune, AllowRemovals: f.AllowRemovals}
-				if err := warnOfUnprotectedSubnets(a, ctx, c, saved, plan); err != nil {
+				if err := warnOfUnprotectedSubnets(ctx, a, c, saved, plan); err != nil {
 					return err
 				}
 				r, err := c.Plan(ctx, plan)

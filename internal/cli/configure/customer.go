@@ -46,7 +46,7 @@ func customerShowCommand(a *cli.App) *cobra.Command {
 			}); err != nil {
 				return err
 			}
-			if err := printRPKIFindingsWithCluster(a, ctx, vrps, []*pb.Document{r.GetDocument()}); err != nil {
+			if err := printRPKIFindingsWithCluster(ctx, a, vrps, []*pb.Document{r.GetDocument()}); err != nil {
 				return err
 			}
 			return p.Customer(r)
@@ -89,7 +89,7 @@ func customerAdoptCapacityCommand(a *cli.App) *cobra.Command {
 			}
 			change := fmt.Sprintf("the measured capacity of %s is %s", args[0], document.GetCustomer().GetCapacity())
 			a.PrintNotice(change)
-			return applyDocuments(a, ctx, p, &pb.ApplyRequest{RequestId: w.EnsureRequestID(a), Reason: cmp.Or(w.Reason, change), Documents: []*pb.Document{document}}, nil)
+			return applyDocuments(ctx, a, p, &pb.ApplyRequest{RequestId: w.EnsureRequestID(a), Reason: cmp.Or(w.Reason, change), Documents: []*pb.Document{document}}, nil)
 		})
 	w.AddFlags(cmd)
 	cmd.Flags().Lookup("reason").Usage = "reason for the change (default: a note with the measured capacity)"

@@ -131,7 +131,7 @@ func importTableCommand(a *cli.App) *cobra.Command {
 				}
 				chosen[name] = use == "read"
 			}
-			return runImport(a, ctx, p, &f, func(known []*pb.Document) (*importer.Collection, error) {
+			return runImport(ctx, a, p, &f, func(known []*pb.Document) (*importer.Collection, error) {
 				data, err := readTable(a, args[0])
 				if err != nil {
 					return nil, err
@@ -218,7 +218,7 @@ func importNetBoxCommand(a *cli.App) *cobra.Command {
 					*one.to = append(*one.to, s)
 				}
 			}
-			return runImport(a, ctx, p, &f, func([]*pb.Document) (*importer.Collection, error) {
+			return runImport(ctx, a, p, &f, func([]*pb.Document) (*importer.Collection, error) {
 				defer a.StartProgress("reading from " + c.String())()
 				if !a.TimeoutGiven {
 					return netbox.Read(ctx, c, f.source, choice)
@@ -260,7 +260,7 @@ func (f *importFlags) validate(hasServer bool) error {
 // runImport calls the function read to collect the data of an import source, and merges the data
 // with the existing documents. Depending on the flags, it prints, writes or applies the result.
 // Warnings go to standard error.
-func runImport(a *cli.App, ctx context.Context, p *output.Printer, f *importFlags, read func(known []*pb.Document) (*importer.Collection, error)) error {
+func runImport(ctx context.Context, a *cli.App, p *output.Printer, f *importFlags, read func(known []*pb.Document) (*importer.Collection, error)) error {
 	if err := f.validate(len(a.Servers) > 0); err != nil {
 		return err
 	}
@@ -268,7 +268,7 @@ func runImport(a *cli.App, ctx context.Context, p *output.Printer, f *importFlag
 	if err != nil {
 		return err
 	}
-	known, stored, err := loadExistingDocuments(a, ctx, f.dir, f.noServerWarning, f.apply || f.protect)
+	known, stored, err := loadExistingDocuments(ctx, a, f.dir, f.noServerWarning, f.apply || f.protect)
 	if err != nil {
 		return err
 	}
@@ -289,7 +289,7 @@ func runImport(a *cli.App, ctx context.Context, p *output.Printer, f *importFlag
 		importer.TakeUnmerged(result.Documents)
 	}
 	if f.protect {
-		err = applyExtendedProtectedBlocks(a, ctx, p, f.source, found, result, known)
+		err = applyExtendedProtectedBlocks(ctx, a, p, f.source, found, result, known)
 	}
 	if len(found.Errors) > 0 {
 		printFindingsUpTo(a, found.Doubts, importer.MaxErrors, found.DroppedWarnings)
@@ -310,9 +310,9 @@ func runImport(a *cli.App, ctx context.Context, p *output.Printer, f *importFlag
 	case err != nil:
 		return err
 	case f.protect:
-		return printDocumentsToReview(a, ctx, result)
+		return printDocumentsToReview(ctx, a, result)
 	case len(result.Documents) > 0:
-		return outputImport(a, ctx, p, f, result, known)
+		return outputImport(ctx, a, p, f, result, known)
 	case !found.LinksOnly:
 		return &client.UsageError{Text: "the import source contains no customers"}
 	case !found.Incomplete:
@@ -323,7 +323,7 @@ func runImport(a *cli.App, ctx context.Context, p *output.Printer, f *importFlag
 
 // outputImport prints a summary of an import, and then prints its documents, writes them to --dir
 // or applies them.
-func outputImport(a *cli.App, ctx context.Context, p *output.Printer, f *importFlags, result *importer.Result, known []*pb.Document) error {
+func outputImport(ctx context.Context, a *cli.App, p *output.Printer, f *importFlags, result *importer.Result, known []*pb.Document) error {
 	counts := fmt.Sprintf("%s with %s and %s", format.Plural(result.Customers, "customer"), format.Plural(result.Official, "official prefix"), format.Plural(result.Links, "link"))
 	if result.Protected > 0 {
 		counts += fmt.Sprintf("; %s protected without a customer", format.Plural(result.Protected, "prefix"))
@@ -347,7 +347,7 @@ func outputImport(a *cli.App, ctx context.Context, p *output.Printer, f *importF
 	}
 	if f.apply {
 		var w cli.WriteFlags
-		return applyDocuments(a, ctx, p, &pb.ApplyRequest{RequestId: w.EnsureRequestID(a), Reason: "import " + f.source, Documents: result.Documents}, nil)
+		return applyDocuments(ctx, a, p, &pb.ApplyRequest{RequestId: w.EnsureRequestID(a), Reason: "import " + f.source, Documents: result.Documents}, nil)
 	}
 	if f.dir != "" {
 		return writeDocumentFiles(a, f.dir, result.Documents)
@@ -381,7 +381,7 @@ func printFindingsUpTo(a *cli.App, findings []importer.Finding, limit, dropped i
 // of a lagging node would erase newer fields. If that fails, it falls back to any node, unless the
 // argument writes is true or --consistent is set. An import that does not write to the cluster
 // therefore works without a leader.
-func fetchCurrentDocuments(a *cli.App, ctx context.Context, c *client.Client, writes bool) ([]*pb.Document, error) {
+func fetchCurrentDocuments(ctx context.Context, a *cli.App, c *client.Client, writes bool) ([]*pb.Document, error) {
 	if a.Consistent {
 		return a.FetchAllDocuments(ctx, c)
 	}
@@ -400,10 +400,10 @@ func fetchCurrentDocuments(a *cli.App, ctx context.Context, c *client.Client, wr
 // if a server is set, and those in dir. A document in dir replaces the cluster's document of the
 // same kind and name. The result stored holds only the cluster's documents. Without a server, it
 // prints noServerWarning.
-func loadExistingDocuments(a *cli.App, ctx context.Context, dir, noServerWarning string, writes bool) (known, stored []*pb.Document, err error) {
+func loadExistingDocuments(ctx context.Context, a *cli.App, dir, noServerWarning string, writes bool) (known, stored []*pb.Document, err error) {
 	if len(a.Servers) > 0 {
 		if err := a.WithClient(ctx, func(ctx context.Context, c *client.Client) (err error) {
-			stored, err = fetchCurrentDocuments(a, ctx, c, writes)
+			stored, err = fetchCurrentDocuments(ctx, a, c, writes)
 			return err
 		}); err != nil {
 			return nil, nil, err

@@ -18,14 +18,14 @@ import (
 // checkUnmergedImports removes the tag that marks the customers in docs that were imported without
 // a server. It returns an error if one of them lacks something that the cluster's customer has. The
 // argument writes is true if the documents are about to be applied.
-func checkUnmergedImports(a *cli.App, ctx context.Context, docs []*pb.Document, writes bool) error {
+func checkUnmergedImports(ctx context.Context, a *cli.App, docs []*pb.Document, writes bool) error {
 	ids := importer.TakeUnmerged(docs)
 	if len(ids) == 0 {
 		return nil
 	}
 	var stored []*pb.Document
 	if err := a.WithClient(ctx, func(ctx context.Context, c *client.Client) (err error) {
-		stored, err = fetchCurrentDocuments(a, ctx, c, writes)
+		stored, err = fetchCurrentDocuments(ctx, a, c, writes)
 		return err
 	}); err != nil {
 		return err

@@ -20,7 +20,7 @@ import (
 // applyExtendedProtectedBlocks implements --protect. It applies only the protected blocks to which
 // the import adds prefixes. The blocks keep their existing prefixes, and no other document is
 // changed.
-func applyExtendedProtectedBlocks(a *cli.App, ctx context.Context, p *output.Printer, source string, found *importer.Collection, result *importer.Result, known []*pb.Document) error {
+func applyExtendedProtectedBlocks(ctx context.Context, a *cli.App, p *output.Printer, source string, found *importer.Collection, result *importer.Result, known []*pb.Document) error {
 	blocks, needReview, err := found.ProtectionDocuments(result, known)
 	if err != nil {
 		return &client.UsageError{Text: err.Error()}
@@ -57,7 +57,7 @@ func reportUnprotected(a *cli.App, text string) error {
 
 // printDocumentsToReview prints the names of the imported documents that differ from those in the
 // cluster, and of documents that are no longer in the source.
-func printDocumentsToReview(a *cli.App, ctx context.Context, result *importer.Result) error {
+func printDocumentsToReview(ctx context.Context, a *cli.App, result *importer.Result) error {
 	if len(result.Documents) == 0 {
 		return nil
 	}

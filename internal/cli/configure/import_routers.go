@@ -59,13 +59,13 @@ func importRoutersCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 			if !list && !check {
-				return cmp.Or(runImport(a, ctx, p, &f, func(known []*pb.Document) (*importer.Collection, error) {
+				return cmp.Or(runImport(ctx, a, p, &f, func(known []*pb.Document) (*importer.Collection, error) {
 					found := routers.Collect(f.source, routers.FindSubnets(saved.routers, known), known)
 					found.Incomplete = len(saved.problems) > 0
 					return found, nil
 				}), saved.incompleteError())
 			}
-			known, _, err := loadExistingDocuments(a, ctx, f.dir, f.noServerWarning, false)
+			known, _, err := loadExistingDocuments(ctx, a, f.dir, f.noServerWarning, false)
 			if err != nil {
 				return err
 			}
@@ -115,7 +115,7 @@ func addRoutersFlag(a *cli.App, c *cobra.Command, paths *[]string) {
 
 // warnOfUnprotectedSubnets prints the router subnets that would be unprotected after the changes in
 // plan were applied.
-func warnOfUnprotectedSubnets(a *cli.App, ctx context.Context, c *client.Client, saved routerBackups, plan *pb.PlanRequest) error {
+func warnOfUnprotectedSubnets(ctx context.Context, a *cli.App, c *client.Client, saved routerBackups, plan *pb.PlanRequest) error {
 	if len(saved.routers) == 0 {
 		return nil
 	}

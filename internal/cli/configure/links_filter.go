@@ -78,7 +78,7 @@ func linksFilterCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 			if f.provider {
-				err = addProviderFilterBlocks(a, ctx, c, &config, summary, args)
+				err = addProviderFilterBlocks(ctx, a, c, &config, summary, args)
 			} else {
 				err = f.addBlocks(&config, summary, args, a.Now())
 			}

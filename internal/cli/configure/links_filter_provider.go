@@ -15,7 +15,7 @@ import (
 
 // addProviderFilterBlocks implements --provider. It adds the blocks and the BGP neighbours of a
 // provider's standing filter to the configuration.
-func addProviderFilterBlocks(a *cli.App, ctx context.Context, c *client.Client, config *acl.Config, summary *pb.GetLinkSummaryResponse, named []string) error {
+func addProviderFilterBlocks(ctx context.Context, a *cli.App, c *client.Client, config *acl.Config, summary *pb.GetLinkSummaryResponse, named []string) error {
 	documents, err := a.FetchAllDocuments(ctx, c)
 	if err != nil {
 		return err

@@ -55,7 +55,7 @@ func printRPKIFindings(a *cli.App, file string, docs, known []*pb.Document) erro
 // printRPKIFindingsWithCluster is like printRPKIFindings, but fetches the known documents from the
 // cluster. Reading the file does not count toward --timeout. Without a file, it returns a refusal if
 // docs add a diversion route, because an RPKI-invalid one would fail silently during an attack.
-func printRPKIFindingsWithCluster(a *cli.App, ctx context.Context, file string, docs []*pb.Document) error {
+func printRPKIFindingsWithCluster(ctx context.Context, a *cli.App, file string, docs []*pb.Document) error {
 	diverts := slices.ContainsFunc(docs, func(d *pb.Document) bool { return len(d.GetUpstream().GetDiverts()) > 0 })
 	if file == "" && !diverts {
 		return nil

@@ -53,7 +53,7 @@ func FlowsCommand(a *cli.App) *cobra.Command {
 		if err := o.parse(); err != nil {
 			return err
 		}
-		return runCollector(a, ctx, &o)
+		return runCollector(ctx, a, &o)
 	})
 	o.addFlags(c.Flags())
 	c.AddCommand(flowsReplayCommand(a))
@@ -154,7 +154,7 @@ func ParseExporterPrefixes(flag string, texts []string) (out []netip.Prefix, err
 
 // runCollector runs the flow collector and its query API, plus the detector and the Kafka reader if
 // they are enabled. It returns when ctx is done or one of them fails.
-func runCollector(a *cli.App, ctx context.Context, o *flowsFlags) error {
+func runCollector(ctx context.Context, a *cli.App, o *flowsFlags) error {
 	log := NewLogger(a, node.Log{})
 	var keys *auth.Keys
 	var cluster string

@@ -82,7 +82,7 @@ func flowsReplayCommand(a *cli.App) *cobra.Command {
 	o := NewReplayFlags()
 	c := a.NewCommand("replay [FILE|DIR]...", "try detection on past flows, without announcing anything", flowsReplayLong, cobra.ArbitraryArgs,
 		func(ctx context.Context, p *output.Printer, paths []string) error {
-			return replayFlows(a, ctx, p, o, paths)
+			return replayFlows(ctx, a, p, o, paths)
 		})
 	f := c.Flags()
 	o.kafka.addFlags(f)
@@ -169,7 +169,7 @@ func checkNewBaselinesFile(path string) error {
 // LoadReplayDocuments loads and validates the documents for a replay, from --inventory or else from
 // the cluster. It adds the default policies if there are no policies, and assumedRouter if there
 // are no routers.
-func LoadReplayDocuments(a *cli.App, ctx context.Context, o *ReplayFlags, note replay.Note) (documents []*pb.Document, err error) {
+func LoadReplayDocuments(ctx context.Context, a *cli.App, o *ReplayFlags, note replay.Note) (documents []*pb.Document, err error) {
 	switch {
 	case len(o.inventory.Files) > 0:
 		documents, err = o.inventory.LoadDocuments(a)
@@ -215,7 +215,7 @@ func LoadReplayDocuments(a *cli.App, ctx context.Context, o *ReplayFlags, note r
 
 // openReplaySources returns the flow sources for a replay: the files in paths, the Kafka topic or
 // the ClickHouse table.
-func openReplaySources(a *cli.App, ctx context.Context, o *ReplayFlags, paths []string, options replay.Options, note replay.Note) ([]replay.Source, error) {
+func openReplaySources(ctx context.Context, a *cli.App, o *ReplayFlags, paths []string, options replay.Options, note replay.Note) ([]replay.Source, error) {
 	if len(paths) > 0 {
 		defer a.StartProgress("scanning the files")()
 		sources, err := replay.FileSources(ctx, paths, options.Since, options.Until, note)
@@ -245,7 +245,7 @@ func openReplaySources(a *cli.App, ctx context.Context, o *ReplayFlags, paths []
 
 // replayFlows runs `tidegate flows replay`. If the replay fails after some flows were read, it
 // still prints the partial result.
-func replayFlows(a *cli.App, ctx context.Context, p *output.Printer, o *ReplayFlags, paths []string) error {
+func replayFlows(ctx context.Context, a *cli.App, p *output.Printer, o *ReplayFlags, paths []string) error {
 	options, err := o.buildOptions(a, paths)
 	if err != nil {
 		return &client.UsageError{Text: err.Error()}
@@ -256,11 +256,11 @@ func replayFlows(a *cli.App, ctx context.Context, p *output.Printer, o *ReplayFl
 			a.PrintNotice(note)
 		}
 	}()
-	options.Documents, err = LoadReplayDocuments(a, ctx, o, result.Note)
+	options.Documents, err = LoadReplayDocuments(ctx, a, o, result.Note)
 	if err != nil {
 		return err
 	}
-	sources, err := openReplaySources(a, ctx, o, paths, options, result.Note)
+	sources, err := openReplaySources(ctx, a, o, paths, options, result.Note)
 	if err != nil {
 		return err
 	}

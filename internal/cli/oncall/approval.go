@@ -84,13 +84,13 @@ func approvalApproveCommand(a *cli.App) *cobra.Command {
 					if err != nil {
 						return err
 					}
-					return printAndWarnIfRulesNotSent(a, ctx, c, p, r.GetMitigation(), func() error { return p.Approved(r) })
+					return printAndWarnIfRulesNotSent(ctx, a, c, p, r.GetMitigation(), func() error { return p.Approved(r) })
 				}
 				r, err := c.Approvals.Approve(ctx, &pb.ApproveRequest{RequestId: w.RequestIDFor(a, args, id), Reason: reason, Id: id})
 				if err != nil {
 					return err
 				}
-				return printAndWarnIfRulesNotSent(a, ctx, c, p, r.GetMitigation(), func() error { return p.Approved(r) })
+				return printAndWarnIfRulesNotSent(ctx, a, c, p, r.GetMitigation(), func() error { return p.Approved(r) })
 			})
 		})
 	cli.AddBreakGlassFlag(cmd, &breakGlass)

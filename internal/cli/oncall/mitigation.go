@@ -58,7 +58,7 @@ func mitigationShowCommand(a *cli.App) *cobra.Command {
 				if why {
 					show = p.MitigationHistory
 				}
-				return printAndWarnIfRulesNotSent(a, ctx, c, p, r.GetMitigation(), func() error { return show(r) })
+				return printAndWarnIfRulesNotSent(ctx, a, c, p, r.GetMitigation(), func() error { return show(r) })
 			})
 		})
 	c.Flags().BoolVar(&why, "why", false, "show the mitigation's history, with the reason for each event")
@@ -97,7 +97,7 @@ func mitigationChangeCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := previewAndConfirm(a, ctx, p, &f, &pb.PreviewRequest{Change: req}); err != nil {
+			if err := previewAndConfirm(ctx, a, p, &f, &pb.PreviewRequest{Change: req}); err != nil {
 				return err
 			}
 			req.RequestId = f.write.EnsureRequestID(a)
@@ -107,7 +107,7 @@ func mitigationChangeCommand(a *cli.App) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				return printStartResult(a, ctx, c, p, r)
+				return printStartResult(ctx, a, c, p, r)
 			})
 		})
 	f.addRuleFlags(cmd)
@@ -137,7 +137,7 @@ func (f *startFlags) changeRequest(cmd *cobra.Command, id string) *pb.ChangeRequ
 // previewAndConfirm previews a request that may discard traffic. It prints any resulting caution to
 // standard error, where scripts expect it. If there is a caution and standard input is a terminal,
 // the user must confirm, unless --yes is set. It returns nil if the request may proceed.
-func previewAndConfirm(a *cli.App, ctx context.Context, p *output.Printer, f *startFlags, req *pb.PreviewRequest) error {
+func previewAndConfirm(ctx context.Context, a *cli.App, p *output.Printer, f *startFlags, req *pb.PreviewRequest) error {
 	mayDiscard := len(f.givenActionFlags()) == 0 || f.action.GetDiscard() || f.action.GetUpstream() != ""
 	if !mayDiscard {
 		return nil
@@ -160,12 +160,12 @@ func previewAndConfirm(a *cli.App, ctx context.Context, p *output.Printer, f *st
 		// result must not repeat it.
 		p.Confirmed = v.GetCaution()
 	}
-	return confirmOnTerminal(a, ctx, f.yes)
+	return confirmOnTerminal(ctx, a, f.yes)
 }
 
 // confirmOnTerminal asks the user whether to continue if standard input is a terminal and yes is
 // false. It returns a refusal if the user declines.
-func confirmOnTerminal(a *cli.App, ctx context.Context, yes bool) error {
+func confirmOnTerminal(ctx context.Context, a *cli.App, yes bool) error {
 	in, isFile := a.Stdin.(*os.File)
 	interactive := !yes && isFile && term.IsTerminal(int(in.Fd()))
 	if interactive && !cli.PromptYesNo(ctx, a.Stdin, a.Stderr) {

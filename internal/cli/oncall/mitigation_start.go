@@ -192,7 +192,7 @@ func mitigationStartCommand(a *cli.App) *cobra.Command {
 			req := f.startRequest(cmd)
 			req.Reason = reason
 			req.BreakGlass = f.breakGlass
-			if err := previewAndConfirm(a, ctx, p, &f, &pb.PreviewRequest{Start: req}); err != nil {
+			if err := previewAndConfirm(ctx, a, p, &f, &pb.PreviewRequest{Start: req}); err != nil {
 				return err
 			}
 			req.RequestId = f.write.EnsureRequestID(a)
@@ -201,7 +201,7 @@ func mitigationStartCommand(a *cli.App) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				return printStartResult(a, ctx, c, p, r)
+				return printStartResult(ctx, a, c, p, r)
 			})
 		})
 	f.addFlags(cmd)
@@ -220,8 +220,8 @@ func (f *startFlags) addWriteFlags(c *cobra.Command) {
 
 // printStartResult prints the response to a start or change request. It returns an error if the
 // request was not carried out, for example because it awaits approval.
-func printStartResult(a *cli.App, ctx context.Context, c *client.Client, p *output.Printer, r output.MitigationResult) error {
-	if err := printAndWarnIfRulesNotSent(a, ctx, c, p, r.GetMitigation(), func() error { return p.Started(r) }); err != nil {
+func printStartResult(ctx context.Context, a *cli.App, c *client.Client, p *output.Printer, r output.MitigationResult) error {
+	if err := printAndWarnIfRulesNotSent(ctx, a, c, p, r.GetMitigation(), func() error { return p.Started(r) }); err != nil {
 		return err
 	}
 	return cli.MarkErrorAsPrinted(client.RequestError(r.GetVerdict()))
@@ -230,7 +230,7 @@ func printStartResult(a *cli.App, ctx context.Context, c *client.Client, p *outp
 // printAndWarnIfRulesNotSent calls the function show to print a result, and warns if the rules of
 // mitigation m do not reach its routers. In table format the warning appears directly below the
 // outcome. In other formats it goes to standard error.
-func printAndWarnIfRulesNotSent(a *cli.App, ctx context.Context, c *client.Client, p *output.Printer, m *pb.Mitigation, show func() error) error {
+func printAndWarnIfRulesNotSent(ctx context.Context, a *cli.App, c *client.Client, p *output.Printer, m *pb.Mitigation, show func() error) error {
 	p.Unreached = func() string { return rulesNotSentWarning(ctx, c, m) }
 	err := show()
 	if err == nil && p.Format != output.Table {

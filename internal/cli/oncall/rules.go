@@ -36,7 +36,7 @@ func RulesCommand(a *cli.App) *cobra.Command {
 				req.MostRouters = maxListedRouters
 				p.Owner = newMitigationLookup(ctx, c)
 			}
-			return p.RulePages(rulePages(a, ctx, c, &req))
+			return p.RulePages(rulePages(ctx, c, &req))
 		})
 	c.Flags().StringVar(&req.Mitigation, "mitigation", "", "show only the rules of this mitigation")
 	c.Flags().StringVar(&req.Customer, "customer", "", "show only the rules of this customer's mitigations")
@@ -55,7 +55,7 @@ const (
 )
 
 // rulePages returns an iterator over the pages of rules that req selects.
-func rulePages(a *cli.App, ctx context.Context, c *client.Client, req *pb.ListRulesRequest) iter.Seq2[*pb.ListRulesResponse, error] {
+func rulePages(ctx context.Context, c *client.Client, req *pb.ListRulesRequest) iter.Seq2[*pb.ListRulesResponse, error] {
 	return cli.Paginate(ctx, func(ctx context.Context, token string) (*pb.ListRulesResponse, error) {
 		req.PageToken = token
 		req.PageSize = laterRulePageSize

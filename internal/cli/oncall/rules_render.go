@@ -58,7 +58,7 @@ func rulesRenderCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return &client.UsageError{Text: "--format: " + err.Error()}
 			}
-			items, err := fetchRenderItems(a, ctx, c, routers)
+			items, err := fetchRenderItems(ctx, a, c, routers)
 			if err != nil {
 				return err
 			}
@@ -115,7 +115,7 @@ func printRenderedRules(a *cli.App, p *output.Printer, f render.Format, text []b
 
 // fetchRenderItems returns the rules for the named routers without duplicates, or all rules if
 // routers is empty. It warns if the responding node may have outdated rules.
-func fetchRenderItems(a *cli.App, ctx context.Context, c *client.Client, routers []string) ([]render.Item, error) {
+func fetchRenderItems(ctx context.Context, a *cli.App, c *client.Client, routers []string) ([]render.Item, error) {
 	if len(routers) == 0 {
 		routers = []string{""}
 	}
@@ -124,7 +124,7 @@ func fetchRenderItems(a *cli.App, ctx context.Context, c *client.Client, routers
 	for _, name := range routers {
 		old := false
 		var rules []*pb.Rule
-		for r, err := range rulePages(a, ctx, c, &pb.ListRulesRequest{Router: name, MostRouters: 1}) {
+		for r, err := range rulePages(ctx, c, &pb.ListRulesRequest{Router: name, MostRouters: 1}) {
 			if err != nil {
 				return nil, err
 			}

@@ -61,7 +61,7 @@ func (f *signalFlags) addFlags(c *cobra.Command) {
 
 // buildSignal parses the protocol, port, length and signature flags into the signal, sets its
 // detection time and returns it.
-func (f *signalFlags) buildSignal(a *cli.App, p *output.Printer) (*pb.Signal, error) {
+func (f *signalFlags) buildSignal(a *cli.App) (*pb.Signal, error) {
 	s := &f.signal
 	for _, text := range f.protocols {
 		p, err := spelling.Protocol(text)
@@ -139,7 +139,7 @@ and legitimate-bps.`, cli.ExactArgs(),
 			if update {
 				f.signal.Kind = pb.SignalKind_SIGNAL_KIND_UPDATE
 			}
-			return sendSignal(a, ctx, c, p, &f)
+			return sendSignal(ctx, a, c, p, &f)
 		})
 	f.addFlags(cmd)
 	cmd.Flags().BoolVar(&update, "update", false, "update an attack that was reported before")
@@ -158,7 +158,7 @@ func signalEndCommand(a *cli.App) *cobra.Command {
 					"give a sequence number higher than that of the attack's last report, e.g. --seq 2"}
 			}
 			f.signal.Kind = pb.SignalKind_SIGNAL_KIND_END
-			return sendSignal(a, ctx, c, p, &f)
+			return sendSignal(ctx, a, c, p, &f)
 		})
 	f.addFlags(cmd)
 	return cmd
@@ -166,8 +166,8 @@ func signalEndCommand(a *cli.App) *cobra.Command {
 
 // sendSignal sends the signal that f describes and prints its verdict. It returns an error if the
 // signal is refused, or if an end signal is ignored as stale.
-func sendSignal(a *cli.App, ctx context.Context, c *client.Client, p *output.Printer, f *signalFlags) error {
-	s, err := f.buildSignal(a, p)
+func sendSignal(ctx context.Context, a *cli.App, c *client.Client, p *output.Printer, f *signalFlags) error {
+	s, err := f.buildSignal(a)
 	if err != nil {
 		return err
 	}
@@ -196,7 +196,7 @@ func signalPreviewCommand(a *cli.App) *cobra.Command {
 	cmd := a.NewClientCommand("preview", "preview the verdict on a signal without sending it", "", cli.ExactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			f.signal.Kind = pb.SignalKind_SIGNAL_KIND_START
-			s, err := f.buildSignal(a, p)
+			s, err := f.buildSignal(a)
 			if err != nil {
 				return err
 			}

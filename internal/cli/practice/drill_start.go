@@ -64,14 +64,14 @@ func drillStartCommand(a *cli.App) *cobra.Command {
 				return &client.UsageError{Text: fmt.Sprintf("%q holds no readable detector certificate; run this command as root on a node "+
 					"with a collector, or give --detector-tls-dir (tidegate pki issue detector/drill)", dir)}
 			}
-			signal, err := detectSimulatedAttack(a, ctx, target)
+			signal, err := detectSimulatedAttack(ctx, a, target)
 			if err != nil {
 				return err
 			}
-			if err := reportDrill(a, ctx, dir, signal); err != nil {
+			if err := reportDrill(ctx, a, dir, signal); err != nil {
 				return err
 			}
-			id, err := awaitDrillIncident(a, ctx, c, target)
+			id, err := awaitDrillIncident(ctx, a, c, target)
 			if err != nil {
 				return err
 			}
@@ -84,7 +84,7 @@ func drillStartCommand(a *cli.App) *cobra.Command {
 
 // detectSimulatedAttack runs a detector with the cluster's inventory on simulated flows to target,
 // first normal traffic and then a flood. It returns the detector's last signal about the flood.
-func detectSimulatedAttack(a *cli.App, ctx context.Context, target netip.Prefix) (*pb.Signal, error) {
+func detectSimulatedAttack(ctx context.Context, a *cli.App, target netip.Prefix) (*pb.Signal, error) {
 	defer a.StartProgress("simulating the attack")()
 	flags := daemon.NewReplayFlags()
 	cfg, err := flags.PipelineConfig()
@@ -92,7 +92,7 @@ func detectSimulatedAttack(a *cli.App, ctx context.Context, target netip.Prefix)
 		return nil, err
 	}
 	// The notes concern the policies and routers of the simulation, whose verdicts are not used.
-	cfg.Documents, err = daemon.LoadReplayDocuments(a, ctx, flags, func(string, ...any) {})
+	cfg.Documents, err = daemon.LoadReplayDocuments(ctx, a, flags, func(string, ...any) {})
 	if err != nil {
 		return nil, err
 	}
@@ -129,7 +129,7 @@ func detectSimulatedAttack(a *cli.App, ctx context.Context, target netip.Prefix)
 }
 
 // reportDrill marks the signal as a drill, and reports it with the detector certificate in dir.
-func reportDrill(a *cli.App, ctx context.Context, dir string, signal *pb.Signal) error {
+func reportDrill(ctx context.Context, a *cli.App, dir string, signal *pb.Signal) error {
 	signal.Drill = true
 	signal.ObserveMode = false
 	signal.AttackId = incident.DrillAttackID
@@ -149,7 +149,7 @@ func reportDrill(a *cli.App, ctx context.Context, dir string, signal *pb.Signal)
 
 // awaitDrillIncident waits up to --timeout for an ongoing drill on target, and returns the ID of its
 // incident.
-func awaitDrillIncident(a *cli.App, ctx context.Context, c *client.Client, target netip.Prefix) (string, error) {
+func awaitDrillIncident(ctx context.Context, a *cli.App, c *client.Client, target netip.Prefix) (string, error) {
 	isOngoingDrill := func(in *pb.Incident) bool { return incident.IsDrill(in) && in.GetEnded() == nil }
 	for range max(a.Timeout/drillPollInterval, 1) {
 		if err := sleep.For(ctx, drillPollInterval); err != nil {

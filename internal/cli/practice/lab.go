@@ -48,7 +48,7 @@ func labEdgeCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return &client.UsageError{Text: err.Error()}
 			}
-			return routers.RunEnforcer(a, ctx, cfg)
+			return routers.RunEnforcer(ctx, a, cfg)
 		})
 	c.PersistentFlags().StringVarP(&file, "config", "c", "", "the router's config file"+cli.MandatorySuffix)
 	c.MarkPersistentFlagRequired("config") //nolint:errcheck // fails only for a flag that does not exist

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tidegate/tidegate/api/client"
 	"github.com/tidegate/tidegate/internal/cli"
+	// Renamed, because api/client has the same name.
 	usage "github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
 	"github.com/tidegate/tidegate/internal/lab/detector"

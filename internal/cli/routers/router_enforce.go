@@ -46,7 +46,7 @@ func routerEnforceCommand(a *cli.App) *cobra.Command {
 			if err := enforcer.CheckInterfaces(cfg.Interfaces); err != nil {
 				return fmt.Errorf("cannot use %q: %w", file, err)
 			}
-			return RunEnforcer(a, ctx, cfg)
+			return RunEnforcer(ctx, a, cfg)
 		})
 	c.PersistentFlags().StringVarP(&file, "config", "c", enforcer.DefaultServiceFile, "the service's config file")
 	c.AddCommand(routerEnforceStatusCommand(a, &file))
@@ -55,7 +55,7 @@ func routerEnforceCommand(a *cli.App) *cobra.Command {
 
 // RunEnforcer runs the nftables enforcer until ctx is done. If cfg names servers to report to, the
 // enforcer sends them the state of its rules.
-func RunEnforcer(a *cli.App, ctx context.Context, cfg enforcer.Config) (err error) {
+func RunEnforcer(ctx context.Context, a *cli.App, cfg enforcer.Config) (err error) {
 	deps := enforcer.Deps{
 		Logger: slog.New(slog.NewTextHandler(a.Stderr, nil)),
 		Ready:  func() error { return a.NotifyServiceManager("READY=1") },

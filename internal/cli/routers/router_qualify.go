@@ -76,11 +76,11 @@ func routerQualifyCommand(a *cli.App) *cobra.Command {
 					return err
 				}
 				cluster := &qualify.Remote{Qualify: c.Qualify, Rules: c.RuleServiceClient, Router: args[0], Run: rand.Text(), Reason: reason, Timeout: a.Timeout}
-				result, err := runRouterQualification(a, ctx, &f, cluster, target)
+				result, err := runRouterQualification(ctx, a, &f, cluster, target)
 				if err != nil {
 					return err
 				}
-				return finishQualification(a, ctx, p, f.out, cluster, target, result)
+				return finishQualification(ctx, a, p, f.out, cluster, target, result)
 			})
 		})
 	cmd.Flags().StringVar(&f.receiver, "receiver", "", "HOST or HOST:PORT of tidegate router receiver"+cli.MandatorySuffix)
@@ -94,7 +94,7 @@ func routerQualifyCommand(a *cli.App) *cobra.Command {
 // runRouterQualification warns the user and asks for confirmation on a terminal, then reserves the router
 // and runs the qualification. If the run fails, it tries to withdraw the test rules, which
 // otherwise expire on their own.
-func runRouterQualification(a *cli.App, ctx context.Context, f *qualifyFlags, cluster *qualify.Remote, target *qualify.Target) (*qualify.Result, error) {
+func runRouterQualification(ctx context.Context, a *cli.App, f *qualifyFlags, cluster *qualify.Remote, target *qualify.Target) (*qualify.Result, error) {
 	if len(target.Prefixes) == 0 {
 		return nil, &client.UsageError{Text: fmt.Sprintf("router %s has no test prefix in any of its address families: "+
 			"add test_prefixes to its document, see docs/guide/routers.md#qualify-a-router", cluster.Router)}
@@ -145,7 +145,7 @@ func runRouterQualification(a *cli.App, ctx context.Context, f *qualifyFlags, cl
 // finishQualification stores the results in the cluster, and prints them even if storing fails. If
 // a file is named, it also writes the resulting documents to that file, for "tidegate apply". It
 // returns an error unless the router is qualified.
-func finishQualification(a *cli.App, ctx context.Context, p *output.Printer, file string, cluster *qualify.Remote, target *qualify.Target, result *qualify.Result) error {
+func finishQualification(ctx context.Context, a *cli.App, p *output.Printer, file string, cluster *qualify.Remote, target *qualify.Target, result *qualify.Result) error {
 	report := output.QualifyReport{Checks: target.Checks(result), Documents: target.Documents(result, a.Now())}
 	stored, err := cluster.Finish(ctx, report.Checks, result.InstallTime)
 	if result.Measured() { // If nothing was measured, the cluster has kept an earlier result.
