@@ -19,7 +19,7 @@ package rest
 import (
 	"context"
 	"crypto/tls"
-	_ "embed"
+	_ "embed" // embeds the OpenAPI document
 	"errors"
 	"fmt"
 	"log/slog"

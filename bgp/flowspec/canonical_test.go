@@ -119,7 +119,7 @@ func TestPropertyCanonicalPreservesMatchedPackets(t *testing.T) {
 		if other := shuffleAlternatives(r, m); !other.Canonical().Equal(c) && !hasUnnormalizedComponent(m) {
 			t.Fatalf("Canonical(%v) = %v, but Canonical(%v) = %v; want them equal", m, c, other, other.Canonical())
 		}
-		if !forEachDistinctPacket([]Match{m, c}, maxDistinctPackets, func(p *Packet) bool {
+		if !forEachDistinctPacket([]Match{m, c}, func(p *Packet) bool {
 			if m.Matches(p) != c.Matches(p) {
 				t.Fatalf("Canonical(%v) = %v, want the same result for packet %+v", m, c, p)
 			}

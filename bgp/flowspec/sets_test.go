@@ -12,9 +12,9 @@ import (
 
 // forEachDistinctPacket calls f with at least one packet from each class of packets that the
 // components of ms can distinguish, so a property that holds for these packets holds for all
-// packets of the family. It stops early if f returns false. If there would be more than limit
-// packets, it returns false without calling f.
-func forEachDistinctPacket(ms []Match, limit int, f func(*Packet) bool) bool {
+// packets of the family. It stops early if f returns false. If there would be more than
+// maxDistinctPackets, it returns false without calling f.
+func forEachDistinctPacket(ms []Match, f func(*Packet) bool) bool {
 	family := ms[0].Family
 	dst, src := distinctAddresses(ms, DestinationPrefix), distinctAddresses(ms, SourcePrefix)
 	protocols := append(distinctValues(ms, IPProtocol), 1, 6, 17, 58)
@@ -34,7 +34,7 @@ func forEachDistinctPacket(ms []Match, limit int, f func(*Packet) bool) bool {
 		}
 	}
 	outer := len(dst) * len(src) * len(lengths) * len(dscps) * len(labels) * len(frags)
-	if outer*(len(protocols)+len(ports)*len(ports)*(1+len(flags))+len(types)*len(codes)) > limit {
+	if outer*(len(protocols)+len(ports)*len(ports)*(1+len(flags))+len(types)*len(codes)) > maxDistinctPackets {
 		return false
 	}
 	// inner varies the transport header fields that exist for the packet's protocol.
@@ -292,7 +292,7 @@ func TestPropertySetRelationsAgreeWithBruteForce(t *testing.T) {
 	for want, cases := casesOf(40_000), 0; cases < want; {
 		a, b := randomMatchPair(r)
 		isInside, isDisjoint, isEmpty := true, true, true
-		if !forEachDistinctPacket([]Match{a, b}, maxDistinctPackets, func(p *Packet) bool {
+		if !forEachDistinctPacket([]Match{a, b}, func(p *Packet) bool {
 			inA, inB := a.Matches(p), b.Matches(p)
 			isInside = isInside && (!inA || inB)
 			isDisjoint = isDisjoint && !(inA && inB)

@@ -131,7 +131,7 @@ func TestPropertySimplifyPreservesMatchedPackets(t *testing.T) {
 			continue
 		}
 		equal := true
-		if !forEachDistinctPacket([]Match{a, b, x, y}, maxDistinctPackets, func(p *Packet) bool {
+		if !forEachDistinctPacket([]Match{a, b, x, y}, func(p *Packet) bool {
 			inA, inB := a.Matches(p), b.Matches(p)
 			if inA != x.Matches(p) || inB != y.Matches(p) {
 				t.Fatalf("Simplify(%v) = %v, Simplify(%v) = %v; want each to keep its result for packet %+v", a, x, b, y, p)
@@ -247,7 +247,7 @@ func TestPropertySafeSplitIsSafeAndEquivalent(t *testing.T) {
 				t.Fatalf("SafeSplit(%v) returned %v, which is not safe: %v", m, o, err)
 			}
 		}
-		if !forEachDistinctPacket(append(slices.Clone(out), m), maxDistinctPackets, func(p *Packet) bool {
+		if !forEachDistinctPacket(append(slices.Clone(out), m), func(p *Packet) bool {
 			in := slices.ContainsFunc(out, func(o Match) bool { return o.Matches(p) })
 			if in != m.Matches(p) {
 				t.Fatalf("SafeSplit(%v) = %v, want the same result for packet %+v", m, out, p)

@@ -21,7 +21,7 @@ func TestPropertyShadowsAgreesWithBruteForce(t *testing.T) {
 		s := setOf(t, a, b)
 		place, _ := s.find(mb)
 		reached := false
-		if !forEachDistinctPacket([]Match{ma, mb}, maxDistinctPackets, func(p *Packet) bool {
+		if !forEachDistinctPacket([]Match{ma, mb}, func(p *Packet) bool {
 			reached = reached || slices.Contains(s.Evaluate(p).Rules, place)
 			return !reached
 		}) {

@@ -140,7 +140,7 @@ func (n *node) startCollector(program string) *detectingCollector {
 
 // export sends sFlow samples for the given duration. They contain the web traffic of all customers,
 // and the floods to the victims of one stage.
-func (c *detectingCollector) export(duration time.Duration, stage int, floods []harmfulFlood) {
+func (c *detectingCollector) export(duration time.Duration, stage int, floods []harmfulFlood) { //nolint:unparam // The phases for learning and for floods happen to be equally long.
 	const step = 100 * time.Millisecond
 	web := webTraffic()
 	began := time.Now()

@@ -73,6 +73,17 @@ func (a *SignalRecord) isMatchedBy(m *record.Mitigation) bool {
 	return isResponse || len(described) > 0
 }
 
+// storeMatches copies the signal's description of its packets into the report, unless a policy
+// mitigates the attack.
+func (a *SignalRecord) storeMatches(sig *attack.Signal) {
+	if a.Verdict.Kind == record.Mitigated || a.Verdict.Kind == record.Merged {
+		return
+	}
+	for _, m := range trafficOf(sig) {
+		a.Matches = append(a.Matches, m.String())
+	}
+}
+
 // describedTraffic returns the matches that describe the attack's packets. If the report has none,
 // they follow from its vector.
 func (a *SignalRecord) describedTraffic() []flowspec.Match {

@@ -218,11 +218,7 @@ func (store *Store) Add(s *policy.State, sig *attack.Signal, v record.Verdict, n
 	if !wasNotEvaluated(v) {
 		a.storePreparedRules(sig)
 		store.histories.recordReportedPeak(s, a)
-		if v.Kind != record.Mitigated && v.Kind != record.Merged {
-			for _, m := range trafficOf(sig) {
-				a.Matches = append(a.Matches, m.String())
-			}
-		}
+		a.storeMatches(sig)
 	}
 	store.mu.Lock()
 	defer store.mu.Unlock()

@@ -8,7 +8,7 @@ import (
 	"regexp"
 	"strings"
 	"time"
-	_ "time/tzdata"
+	_ "time/tzdata" // for containers without time zone data
 
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/internal/config/strict"

@@ -155,7 +155,8 @@ func TestStrongerMitigationSupersedesWeakerOnlyForQuota(t *testing.T) {
 		{"not with another destination", []string{"192.0.2.17/32", "192.0.2.70/32"}, discard("192.0.2.16/28"), false},
 		{"not at fewer routers", []string{"192.0.2.17/32"}, edgeOnly, false},
 		{
-			"not for fewer packets", []string{"192.0.2.17/32"},
+			"not for fewer packets",
+			[]string{"192.0.2.17/32"},
 			&decide.StartRequest{Targets: pfxs("192.0.2.16/28"), Match: udp(t, 53), Action: attack.Action{Kind: attack.Discard}}, false,
 		},
 	} {

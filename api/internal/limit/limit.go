@@ -249,10 +249,11 @@ const (
 	// MaxParts is the maximum total size in bytes of the parts of one request. It equals the
 	// maximum uncompressed size of a raft log entry.
 	MaxParts = 64 << 20
-	// MaxPartsWeight and MaxPartsWeightAdmin limit the estimated decoded size in bytes of all parts
-	// of a request. The limit for administrators fits ten times the inventory of the largest
-	// network that tidegate is designed for. The limit for other callers fits twice that inventory.
-	MaxPartsWeight, MaxPartsWeightAdmin = 80 << 20, 400 << 20
+	// MaxPartsWeight limits the estimated decoded size in bytes of all parts of a request. It fits
+	// twice the inventory of the largest network that tidegate is designed for.
+	MaxPartsWeight = 80 << 20
+	// MaxPartsWeightAdmin is that limit for administrators, and fits ten times that inventory.
+	MaxPartsWeightAdmin = 400 << 20
 	// MaxPartTime is how long a caller may take to send one part, and how long a large request
 	// waits for its method's slot.
 	MaxPartTime = 30 * time.Second

@@ -379,18 +379,24 @@ func (r *reader) classifyPrefix(o prefix) {
 		r.GuessPrefixf(importer.SmallLinks, p, place, "this prefix connects %s and is treated as a link, so no rule applies to it; "+
 			"if it is an official prefix, select it with --official", strings.Join(r.devices[p], " and "))
 	default:
-		switch {
-		case matchesAny(r.choice.Official, o.commonFields, own):
-		case len(r.devices[p]) > 0 && !importer.IsLinkSized(p):
-			r.GuessPrefixf(importer.SmallOfficial, p, place, "this prefix is on an interface of %s and is treated as an official prefix; "+
-				"if it is a link, give it a role such as p2p", r.devices[p][0])
-		case importer.IsNoWiderThan(p, 29, 64) && !p.IsSingleIP():
-			r.GuessPrefixf(importer.SmallOfficial, p, place,
-				"this prefix is as small as a link and is treated as an official prefix; if it is a link, select it with --links")
+		if !matchesAny(r.choice.Official, o.commonFields, own) {
+			r.guessIfLinkLike(p, place)
 		}
 		r.AddOfficial(customer, p, place)
 		r.official.Insert(p.Masked(), customer)
 		r.roles[role]++
+	}
+}
+
+// guessIfLinkLike records a guess if the official prefix p could also be a link.
+func (r *reader) guessIfLinkLike(p netip.Prefix, place string) {
+	switch {
+	case len(r.devices[p]) > 0 && !importer.IsLinkSized(p):
+		r.GuessPrefixf(importer.SmallOfficial, p, place, "this prefix is on an interface of %s and is treated as an official prefix; "+
+			"if it is a link, give it a role such as p2p", r.devices[p][0])
+	case importer.IsNoWiderThan(p, 29, 64) && !p.IsSingleIP():
+		r.GuessPrefixf(importer.SmallOfficial, p, place,
+			"this prefix is as small as a link and is treated as an official prefix; if it is a link, select it with --links")
 	}
 }
 

@@ -11,10 +11,10 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/tidegate/tidegate/internal/lab/network"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/config/manifest"
 	"github.com/tidegate/tidegate/internal/config/strict"
+	"github.com/tidegate/tidegate/internal/lab/network"
 	"github.com/tidegate/tidegate/internal/lab/topology"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )

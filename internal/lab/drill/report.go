@@ -1,7 +1,7 @@
 package drill
 
 import (
-	_ "embed"
+	_ "embed" // for report.html
 	"encoding/json"
 	"fmt"
 	"html/template"

@@ -239,7 +239,7 @@ func KeepReplacedDuringTrial(f *draft.RelatedMitigations, s *policy.State, p *dr
 	}
 	if reason.Code != "" {
 		reason.Text += fmt.Sprintf("; it replaces %s only when the canary %s has accepted it, or at once with --at-once",
-			record.MitigationList(IdsOf(weaker)), m.Canary.Router)
+			record.MitigationList(IDsOf(weaker)), m.Canary.Router)
 	}
 	return reason
 }

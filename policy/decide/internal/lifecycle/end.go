@@ -176,6 +176,6 @@ func DecideReviewUnassigned(s *policy.State, e policy.Entry) decision.Decision {
 		return decision.Observef(reason.NothingToDo, 0, "no mitigation on unassigned space needs to end")
 	}
 	d.Verdict = record.Verdict{Kind: record.Ended, Reason: reason.NothingLeft.Textf("%s ended on unassigned addresses that may be in use",
-		record.MitigationList(IdsOf(d.Mitigations)))}
+		record.MitigationList(IDsOf(d.Mitigations)))}
 	return d
 }

@@ -40,7 +40,7 @@ func WithSupersededEnded(d decision.Decision, s *policy.State, m *record.Mitigat
 		d.Mitigations = slices.DeleteFunc(d.Mitigations, func(was *record.Mitigation) bool { return was.ID == g.ID })
 		d.EndMitigation(g, record.EndSuperseded, fmt.Sprintf("M%d (%s) is stronger and takes all that it took", m.ID, m.Action), e)
 	}
-	text := fmt.Sprintf("takes the place of %s, which filtered less", record.MitigationList(IdsOf(gone)))
+	text := fmt.Sprintf("takes the place of %s, which filtered less", record.MitigationList(IDsOf(gone)))
 	m.Notes = append(slices.Clip(m.Notes), text)
 	draft.RecordReplacement(m, gone, ", which filtered less", e)
 	d.Verdict.Reason.Text += "; it " + text
@@ -54,8 +54,8 @@ func UpdateMitigations(d *decision.Decision, ms []*record.Mitigation) {
 	}
 }
 
-// IdsOf returns the IDs of the mitigations, in the same order.
-func IdsOf(ms []*record.Mitigation) []record.MitigationID {
+// IDsOf returns the IDs of the mitigations, in the same order.
+func IDsOf(ms []*record.Mitigation) []record.MitigationID {
 	ids := make([]record.MitigationID, 0, len(ms))
 	for _, m := range ms {
 		ids = append(ids, m.ID)

@@ -97,7 +97,7 @@ func startManual(p *draft.Draft, s *policy.State, breakGlass bool, need reason.R
 	if need.Code != "" && !breakGlass {
 		return lifecycle.MakeStartPending(p, s, m, need, e)
 	}
-	d := startedDecision(p, m)
+	d := startedDecision(m)
 	if record.IsCustomerSource(p.Source) && len(found.Notes) > 0 {
 		// Customers do not see notes, so mention the overlap in the verdict.
 		d.Verdict.Reason.Text += "; where it overlaps another mitigation, the stronger action applies"
@@ -120,7 +120,7 @@ func startManual(p *draft.Draft, s *policy.State, breakGlass bool, need reason.R
 }
 
 // startedDecision returns the decision that starts the manual mitigation m.
-func startedDecision(p *draft.Draft, m *record.Mitigation) decision.Decision {
+func startedDecision(m *record.Mitigation) decision.Decision {
 	return decision.Decision{
 		Verdict: record.Verdict{Kind: record.Mitigated, Mitigation: m.ID, Reason: reason.Started.Textf("M%d: %s (%s × %s) for customer %s", m.ID,
 			format.Plural(len(m.Rules), m.Action.RouteWord()), format.Plural(len(m.Cut.Pieces), "destination"), format.Plural(len(m.Variants), "match"), m.Customer)},

@@ -157,7 +157,7 @@ func successorsOf(d *decision.Decision, s *policy.State, old *record.Mitigation)
 		return heirs
 	}
 	for m := range s.ActiveNear(old.Customer, old.Cut.Pieces, true) {
-		if m.Source == old.Source && succeeds(m) && !slices.Contains(lifecycle.IdsOf(d.Mitigations), m.ID) {
+		if m.Source == old.Source && succeeds(m) && !slices.Contains(lifecycle.IDsOf(d.Mitigations), m.ID) {
 			heir := *m
 			heirs = append(heirs, &heir)
 			d.Changes = append(slices.Clip(d.Changes), &policy.PutMitigation{Mitigation: &heir})

@@ -44,7 +44,7 @@ func ReviewMergedRules(d *decision.Decision, s *policy.State, request decision.R
 	}
 	for _, m := range review.changed {
 		d.Changes = append(slices.Clip(d.Changes), &policy.PutMitigation{Mitigation: m})
-		if i := slices.Index(lifecycle.IdsOf(d.Mitigations), m.ID); i >= 0 {
+		if i := slices.Index(lifecycle.IDsOf(d.Mitigations), m.ID); i >= 0 {
 			d.Mitigations[i] = m
 		}
 		if d.Plan != nil && !slices.Contains(d.Plan.Narrowed, m.ID) {
@@ -88,7 +88,7 @@ type mergedRuleReview struct {
 
 // mutableCopy returns an unshared copy of m that the review will store.
 func (v *mergedRuleReview) mutableCopy(m *record.Mitigation) *record.Mitigation {
-	if !slices.Contains(lifecycle.IdsOf(v.changed), m.ID) {
+	if !slices.Contains(lifecycle.IDsOf(v.changed), m.ID) {
 		v.changed = append(v.changed, new(*m))
 	}
 	return latestVersion(v.changed, m)

@@ -181,7 +181,7 @@ func (c *signalEvaluation) observeAndDetach(cause reason.Reason) decision.Decisi
 	lifecycle.RemoveCause(&d, c.current, c.update, record.EndSuperseded, note, c.e)
 	lifecycle.DetachFromPending(&d, c.s, c.update, 0, record.EndSuperseded, note, c.e)
 	if len(d.Changes) > 0 {
-		d.Verdict.Reason.Text += fmt.Sprintf("; it no longer keeps %s", record.MitigationList(lifecycle.IdsOf(d.Mitigations)))
+		d.Verdict.Reason.Text += fmt.Sprintf("; it no longer keeps %s", record.MitigationList(lifecycle.IDsOf(d.Mitigations)))
 		c.update.Attack.Unanswered = !c.linkToWithdrawnMitigation()
 		d.Changes = append(d.Changes, c.update)
 	}
