@@ -73,6 +73,23 @@ func (a *SignalRecord) isMatchedBy(m *record.Mitigation) bool {
 	return isResponse || len(described) > 0
 }
 
+// isUnaffectedBy reports whether the reports of an attack show that the manual mitigation m is for
+// other traffic: it matches none of their packets, or is older and matches only a part.
+func (row *MergedAttack) isUnaffectedBy(m *record.Mitigation) bool {
+	rules := m.AttackMatches()
+	for _, a := range row.Reports {
+		described := a.describedTraffic()
+		overlaps := slices.ContainsFunc(described, func(traffic flowspec.Match) bool {
+			return slices.ContainsFunc(rules, func(rule flowspec.Match) bool { return !rule.Disjoint(traffic) })
+		})
+		isResponse := !m.Created.Before(a.First)
+		if len(described) == 0 || overlaps && (isResponse || a.isMatchedBy(m)) {
+			return false
+		}
+	}
+	return len(rules) > 0 && len(row.Reports) > 0
+}
+
 // storeMatches copies the signal's description of its packets into the report, unless a policy
 // mitigates the attack.
 func (a *SignalRecord) storeMatches(sig *attack.Signal) {

@@ -91,7 +91,7 @@ func (r *incidentRecord) updateAttacks(s *policy.State, act *incidentActivity, n
 		current[a] = true
 		r.updateAttack(s, a, row, targets, now)
 		for _, m := range act.mitigations {
-			if m.Policy == "" && impact.Overlap(m.Targets, targets) {
+			if m.Policy == "" && impact.Overlap(m.Targets, targets) && !row.isUnaffectedBy(m) {
 				a.summary.Attack.Mitigations = appendUnique(a.summary.GetAttack().GetMitigations(), formatMitigationID(m.ID))
 			}
 		}

@@ -1,11 +1,17 @@
 package incident_test
 
 import (
+	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // TestWorstAttackDecidesOutcome checks the outcome of an incident in which a DNS amplification gets
@@ -42,6 +48,41 @@ func TestWorstAttackDecidesOutcome(t *testing.T) {
 			if got := incident.OutcomeOf(onlyIncident(t, w.store)); got != tc.want {
 				t.Errorf("%s, order %d: outcome = %s, want %s", name, first, got, tc.want)
 			}
+		}
+	}
+}
+
+// TestManualRuleForOtherTrafficIsNoMitigation checks the outcome of a flood on a host that already
+// has a manual rule. The flood counts as mitigated only if that rule matches it.
+func TestManualRuleForOtherTrafficIsNoMitigation(t *testing.T) {
+	t.Parallel()
+	for match, want := range map[string]incident.OutcomeKind{
+		"ipv4 proto udp":          incident.OutcomeAnnounced,
+		"ipv4 proto udp dport 53": incident.OutcomeNoRule,
+		"ipv4 proto gre":          incident.OutcomeNoRule,
+	} {
+		w := newTestLeader(t)
+		m, err := flowspec.ParseMatch(match)
+		if err != nil {
+			t.Fatal(err)
+		}
+		request := &decide.StartRequest{
+			Targets: []netip.Prefix{netip.MustParsePrefix(victim)}, Match: m, Action: attack.Action{Kind: attack.Discard}, Lifetime: time.Hour, AtOnce: "test",
+		}
+		if out, err := w.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: request}); err != nil || len(out.Decision.Changes) == 0 {
+			t.Fatalf("starting %q: error %v, verdict %+v; want a mitigation", match, err, out.Decision.Verdict)
+		}
+		w.runFor(time.Minute)
+		w.report("d", "udp", attack.VectorUDPFlood, 4, attack.SignalStart, victim)
+		w.runFor(time.Minute)
+		// The manual rule may also have an incident of its own.
+		all := w.store.Snapshot()
+		i := slices.IndexFunc(all, func(in *pb.Incident) bool { return len(in.GetDetectors()) > 0 })
+		if i < 0 {
+			t.Fatalf("incidents under the rule %q = %v, want one for the flood", match, all)
+		}
+		if got := incident.OutcomeOf(all[i]); got != want {
+			t.Errorf("outcome under the rule %q = %s, want %s", match, got, want)
 		}
 	}
 }
