@@ -138,7 +138,9 @@ func (a *admission) acceptsAppend(req *raft.AppendEntriesRequest, term, last uin
 		a.heartbeats++
 		return req.Term == a.term && a.heartbeats == 2
 	case req.Term > a.term:
-		a.term, a.horizon, a.heartbeats = req.Term, max(end, req.LeaderCommitIndex, last), 0
+		a.term = req.Term
+		a.horizon = max(end, req.LeaderCommitIndex, last)
+		a.heartbeats = 0
 	}
 	// Raft rejects a request that leaves a gap, and thereby tells the leader where to continue.
 	leavesGap := req.PrevLogEntry > last

@@ -17,7 +17,7 @@ import (
 // last key.
 const typingPause = 400 * time.Millisecond
 
-// wantedRule is what a person means to enter into the form that starts or changes a mitigation.
+// wantedRule holds the values that a person means to enter when starting or changing a mitigation.
 type wantedRule struct {
 	target, match, life, reason string
 	rate                        string // empty for a discard

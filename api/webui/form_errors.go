@@ -95,7 +95,7 @@ func formFieldOf(path string, values url.Values) string {
 	return cmp.Or(renamed[path], path)
 }
 
-// field holds what a template needs to render one field of a form.
+// field holds the data with which a template renders one field of a form.
 type field struct {
 	ID, Name, Label, Value, Error string
 }

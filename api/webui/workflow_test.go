@@ -70,8 +70,8 @@ func (s *site) submitForm(who, page, action string, shown ...string) string {
 	return to
 }
 
-// formFields returns what a browser would submit for the fields in the HTML before the first end of
-// a form.
+// formFields returns the values that a browser would submit for the fields in the HTML before the
+// first end of a form.
 func formFields(form string) url.Values {
 	form, _, _ = strings.Cut(form, "</form>")
 	attribute := func(tag, name string) string {

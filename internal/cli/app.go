@@ -1,5 +1,5 @@
-// Package cli holds what all commands share: the App with the process environment and the global
-// flags, flag types, pagination, and the printing of errors.
+// Package cli holds the parts that all commands share: the App with the process environment and
+// the global flags, flag types, pagination, and the printing of errors.
 //
 // The commands are in the packages below it, by audience: oncall, configure, routers, admin, daemon
 // and practice. A typical command validates its flags, calls the cluster through package client,

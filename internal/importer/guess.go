@@ -28,7 +28,7 @@ const (
 	Unmapped Guess = ""
 )
 
-// GuessMeaning says what the user confirms by accepting a kind of guess.
+// GuessMeaning describes the assumption that the user confirms by accepting a kind of guess.
 type GuessMeaning struct {
 	Guess   Guess
 	Meaning string

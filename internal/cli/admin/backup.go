@@ -38,7 +38,9 @@ If FILE is -, the backup goes to standard output, and the summary to standard er
 				if f, ok := a.Stdout.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
 					return &client.UsageError{Text: "a backup is binary: redirect standard output, or name a file"}
 				}
-				name, save, p.W = "The backup", a.PrintBackup, a.Stderr
+				name = "The backup"
+				save = a.PrintBackup
+				p.W = a.Stderr
 			}
 			done := a.StartProgress("receiving the backup")
 			b, err := save(name, func(w io.Writer) error { return receiveBackup(ctx, c, &req, w) })

@@ -1,4 +1,4 @@
-// Package decision holds what all parts of package decide share: the Decision that they return,
+// Package decision holds the declarations that all parts of package decide share: the Decision,
 // refusals, the validation of a request's fields, and the texts that stored records contain.
 package decision
 
