@@ -290,3 +290,21 @@ func TestRepeatedRequestWithAtOnceFlagEndsCanaryTrial(t *testing.T) {
 	}
 	w.must(record.Merged, reason.AlreadyActive, lengthRequest(func(r *decide.StartRequest) { r.AtOnce = "ordered so by operator/alice" }))
 }
+
+// TestCanaryIsReevaluatedWhenAccepted checks that a rule does not reach the other routers if a
+// limit that was lowered during its trial would refuse it.
+func TestCanaryIsReevaluatedWhenAccepted(t *testing.T) {
+	w := finalizedWorld(t)
+	w.must(record.Mitigated, reason.Started, lengthRequest())
+	w.must(record.Mitigated, reason.Started, discard("192.0.2.9/32"))
+	customer := baseDocs()[2].(*inventory.Customer)
+	customer.MaxMitigations = 1
+	w.must(record.Mitigated, reason.Applied, &decide.ApplyRequest{Documents: []inventory.Document{customer}})
+	w.asNode(func() {
+		d := w.decide(&decide.CanaryRequest{ID: 1, Router: "edge-1", Accepted: true})
+		expectText(t, d.Verdict.Reason, "a start would now be refused")
+	})
+	if w.mitigation(1).Announced() {
+		t.Error("M1 is still announced, want it withdrawn")
+	}
+}
