@@ -16,9 +16,8 @@ import (
 // View is the cluster's desired state as of one entry of its raft log.
 type View struct {
 	Revision uint64
-	// Routes holds the desired routes. If the view comes from an older node, only the key and the
-	// groups may be known, either for every route or for the routes that are withheld from some
-	// router. Empty Groups means all groups, and NotAfter is 0 if it is unknown.
+	// Routes holds the desired routes. Empty Groups means all groups, and NotAfter is 0 if it is
+	// unknown.
 	Routes []*wanted.Route
 	// Withheld lists the routes that individual routers must not receive.
 	Withheld []wanted.Withheld
@@ -33,7 +32,7 @@ type View struct {
 //
 // The result never affects packets that no rule of w matches, never extends a lifetime, never sends
 // a rule to a router from which w or v withholds it, and never requests an upstream that w does not
-// request. A rule that is not in w is announced only if v specifies its actions and its expiry.
+// request. A rule that is not in w is announced only if v specifies its expiry.
 func (v *View) narrow(w wanted.Set) wanted.Set {
 	if v.Revision <= w.Revision {
 		return w
@@ -142,8 +141,8 @@ func (n *narrower) addViewRoute(r *wanted.Route) {
 // It is sent to the groups that both t and r list. A group is skipped if it already has r, or if it
 // has or will get another route with the key of m.
 func (n *narrower) emitCombinedRoute(m, t, r *wanted.Route) {
-	upstreams := slices.DeleteFunc(slices.Clone(t.Upstreams), func(name string) bool { return !hasKeyButNoRule(r) && !slices.Contains(r.Upstreams, name) })
-	sameActions := hasKeyButNoRule(r) || slices.Equal(t.Rule.Actions, r.Rule.Actions)
+	upstreams := slices.DeleteFunc(slices.Clone(t.Upstreams), func(name string) bool { return !slices.Contains(r.Upstreams, name) })
+	sameActions := slices.Equal(t.Rule.Actions, r.Rule.Actions)
 	same := m == t && sameActions && len(upstreams) == len(t.Upstreams)
 	switch {
 	case !same && r.NotAfter == 0:
@@ -234,9 +233,6 @@ func indexByDestination(routes []*wanted.Route) *bart.Table[[]*wanted.Route] {
 	}
 	return table
 }
-
-// hasKeyButNoRule reports whether r comes from a view that has the route's key but not its rule.
-func hasKeyButNoRule(r *wanted.Route) bool { return len(r.Rule.Match.Components) == 0 }
 
 func destinationOf(r *wanted.Route) (netip.Prefix, bool) {
 	c, ok := r.Rule.Match.Component(flowspec.DestinationPrefix)

@@ -32,8 +32,8 @@ func TestClusterViewNeverWidensControllerRoutes(t *testing.T) {
 		dns   = "dst 203.0.113.0/24 proto udp sport 53 => discard"
 		other = "dst 198.51.100.1/32 => discard"
 	)
-	// A route of the view is for both groups and expires at 90, unless the row says otherwise. A
-	// keyOnly route has neither a rule nor an expiry, and an expiry of 0 is unknown.
+	// A route of the view is for both groups and expires at 90, unless the row says otherwise. An
+	// expiry of 0 is unknown.
 	rule := func(text string, groups ...string) *wanted.Route {
 		if len(groups) == 0 {
 			groups = []string{"core", "edge"}
@@ -41,9 +41,6 @@ func TestClusterViewNeverWidensControllerRoutes(t *testing.T) {
 		return ruleFor(t, text, 90, groups...)
 	}
 	until := func(end wanted.Instant, text string) *wanted.Route { return ruleFor(t, text, end, "core", "edge") }
-	keyOnly := func(text string, groups ...string) *wanted.Route {
-		return &wanted.Route{Kind: wanted.FlowSpec, Key: rule(text).Key, Groups: groups}
-	}
 	// NotAfter by rule text, followed by the group if the rule has only one.
 	type heard map[string]wanted.Instant
 	for _, tt := range []struct {
@@ -73,12 +70,8 @@ func TestClusterViewNeverWidensControllerRoutes(t *testing.T) {
 		{"the expiry of a wider rule is unknown", heard{host: 50}, []*wanted.Route{until(0, block)}, heard{host: 50}},
 		{"the expiry of a narrower rule is unknown", heard{block: 50}, []*wanted.Route{until(0, left)}, heard{}},
 		{"the expiry of a replacing rate limit is unknown", heard{host: 50, other: 60}, []*wanted.Route{until(0, limit), until(0, other)}, heard{other: 60}},
-		{"a piece that some router must not receive", heard{block: 50}, []*wanted.Route{keyOnly(left, "core", "edge")}, heard{}},
-		{"a rule that some router must not receive any more", heard{host: 50}, []*wanted.Route{keyOnly(host, "core", "edge")}, heard{host: 50}},
 		{"one group has a wider rule, the other one a narrower", heard{block + " core": 50, host + " edge": 60}, []*wanted.Route{rule(left)}, heard{left + " core": 50, host + " edge": 60}},
 		{"a host stays in one group, and becomes a block in both", heard{host: 50}, []*wanted.Route{rule(block), rule(host, "core")}, heard{host + " core": 50, host + " edge": 50}},
-		{"an older node wants one of two", heard{host: 50, other: 60}, []*wanted.Route{keyOnly(host), keyOnly(block)}, heard{host: 50}},
-		{"an older node wants it in one group", heard{host: 50}, []*wanted.Route{keyOnly(host, "edge", "lab")}, heard{host + " edge": 50}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			told := wanted.Set{Revision: 10}

@@ -434,8 +434,7 @@ func (d *Detector) advanceAttacks(s *customerState, elapsed float64) (reports []
 }
 
 // appendReport appends the current update of signal p to reports, for the action Report or Renew.
-// It omits updates that the cluster's older nodes would misinterpret, and those of restored signals
-// without a mitigation.
+// It omits the updates of restored signals without a mitigation.
 func (d *Detector) appendReport(reports []AttackUpdate, a *attackState, p *attackSignal, action lifecycle.Action, exportersActive bool) []AttackUpdate {
 	r := p.AttackUpdate
 	p.Revision = ""

@@ -158,7 +158,7 @@ func (f *withdrawalFollower) isControllerLagging(revision uint64, routes int) bo
 }
 
 // viewFromResponse converts another node's desired routes into a remote.View. Remaining lifetimes
-// count from requestedAt. Responses from older versions lack the rules and lifetimes.
+// count from requestedAt.
 func viewFromResponse(a *pb.WantedRoutesResponse, requestedAt wanted.Instant) (remote.View, error) {
 	v := remote.View{Revision: a.GetRevision(), Routes: make([]*wanted.Route, len(a.GetRoutes()))}
 	for i, r := range a.GetRoutes() {
@@ -166,11 +166,9 @@ func viewFromResponse(a *pb.WantedRoutesResponse, requestedAt wanted.Instant) (r
 		if _, of := wanted.UnicastPrefix(out.Key); of != 0 {
 			out.Kind = of
 		}
-		if r.GetRule() != "" {
-			var err error
-			if out.Rule, err = flowspec.ParseRule(r.GetRule()); err != nil {
-				return v, fmt.Errorf("cannot parse a rule from another node: %w", err)
-			}
+		var err error
+		if out.Rule, err = flowspec.ParseRule(r.GetRule()); err != nil {
+			return v, fmt.Errorf("cannot parse a rule from another node: %w", err)
 		}
 		if left := r.GetRemaining().AsDuration(); left > 0 {
 			out.NotAfter = requestedAt + wanted.Instant(left)

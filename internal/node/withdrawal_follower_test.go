@@ -162,8 +162,7 @@ func TestFollowerWaitsForSlightlyLateController(t *testing.T) {
 }
 
 // TestViewFromResponse checks that another node's FlowSpec, RTBH and upstream routes and its
-// withheld routes are converted without loss. It includes routes as older versions send them,
-// without a lifetime or with only a key.
+// withheld routes are converted without loss.
 func TestViewFromResponse(t *testing.T) {
 	rule, err := flowspec.ParseRule("dst 203.0.113.9/32 proto udp => rate 10Mbps")
 	if err != nil {
@@ -175,15 +174,11 @@ func TestViewFromResponse(t *testing.T) {
 		{Kind: wanted.FlowSpec, Key: rule.Match.Key(), Rule: rule, MED: 7, NotAfter: 130, Groups: []string{"edge"}},
 		{Kind: wanted.RTBH, Key: wanted.RTBHKey(dst), Rule: hole, MED: 8, Groups: []string{"edge"}},
 		{Kind: wanted.Upstream, Key: wanted.UpstreamKey(dst), Rule: hole, MED: 9, Groups: []string{"edge1"}, Upstreams: []string{"transit-a", "transit-b"}},
-		{Kind: wanted.FlowSpec, Key: rule.Match.Key()},
 	}
 	off := wanted.Withheld{Router: "edge1", Key: want[0].Key, Code: wanted.RefusedQuarantined, Why: "code 3(update message error)"}
 	a := &pb.WantedRoutesResponse{Revision: 12}
 	for _, r := range want {
-		out := &pb.WantedRoute{Key: []byte(r.Key), Groups: r.Groups, Med: r.MED, Upstreams: r.Upstreams}
-		if r.MED != 0 {
-			out.Rule = r.Rule.String()
-		}
+		out := &pb.WantedRoute{Key: []byte(r.Key), Groups: r.Groups, Rule: r.Rule.String(), Med: r.MED, Upstreams: r.Upstreams}
 		if r.NotAfter != 0 {
 			out.Remaining = durationpb.New(30)
 		}

@@ -100,9 +100,6 @@ func mitigationWithdrawCommand(a *cli.App) *cobra.Command {
 				if x := r.GetException(); x != nil {
 					a.PrintNotice(fmt.Sprintf("the traffic of %s counts as legitimate until %s (%s)", id, x.GetExpires().AsTime().Format(time.RFC3339),
 						display.ExceptionBounds(x.GetMaxBitsPerSecond(), x.GetMaxPacketsPerSecond(), x.GetMaxSources())))
-				} else if legitimate {
-					a.PrintNotice("warning: the cluster did not confirm an exception for this traffic; " +
-						"check tidegate mitigation exception list, and upgrade older nodes")
 				}
 				return p.Withdrawn(r)
 			})

@@ -47,11 +47,7 @@ func (p *Printer) Audit(r *pb.AuditServiceListResponse) error {
 			p.Sentence("%d:\n  %s", rec.GetSeq(), strings.Join(rec.GetDifferences(), "\n  "))
 		}
 	}
-	switch {
-	case r.GetNewest() == 0:
-		p.printWrapped(yellow, "This cluster has no audit records, because it predates audit logging. "+
-			`To enable it, upgrade every node to this version and run "tidegate cluster finalize".`)
-	case r.GetMore():
+	if r.GetMore() {
 		p.Sentence("More records exist: select them with --limit, --since and --by.")
 	}
 	if r.GetOldest() > 1 {

@@ -33,9 +33,7 @@ type Attack struct {
 	Rule   string `json:"rule,omitempty"`
 }
 
-// victimState holds the stored attacks of one victim. Its file has two JSON lines. The first is in
-// the format of older versions, which read no further, and the second holds the full state. An
-// older version that rewrites the file drops the second line.
+// victimState holds the stored attacks of one victim.
 type victimState struct {
 	Victim netip.Addr `json:"victim"`
 	// Current is the single attack that older versions store. When the file is read, this attack is
