@@ -185,12 +185,23 @@ func mitigationActionsForAttack(st *policy.State, s *pb.AttackSummary) []*pb.Att
 			continue
 		}
 		for _, e := range convert.MitigationProto(st, m).GetHistory() {
-			switch e.GetWhat() {
-			case "requested", "started", "approved", "escalated", "relaxed", "narrowed", "changed", "ended":
+			if isAttackAction(record.EventKind(e.GetWhat())) {
 				out = append(out, &pb.AttackAction{At: e.GetAt(), Mitigation: id, What: e.GetWhat()})
 			}
 		}
 	}
 	slices.SortStableFunc(out, func(x, y *pb.AttackAction) int { return x.GetAt().AsTime().Compare(y.GetAt().AsTime()) })
 	return out
+}
+
+// isAttackAction reports whether an event requested, started, changed or ended a mitigation's rules.
+func isAttackAction(kind record.EventKind) bool {
+	switch kind {
+	case "requested", "started", "ended": // The API derives these events from the mitigation's fields.
+		return true
+	case record.EventApproved, record.EventEscalated, record.EventRelaxed, record.EventNarrowed, record.EventRevised:
+		return true
+	default:
+		return false
+	}
 }

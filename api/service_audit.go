@@ -103,11 +103,13 @@ func selectAuditRecords(st *policy.State, req *pb.AuditServiceListRequest) iter.
 func matchesAuditFilter(req *pb.AuditServiceListRequest, r *policy.AuditRecord) bool {
 	role, _, _ := strings.Cut(string(r.By), "/")
 	kind := func(k policy.AuditKind) bool { return k.Kind == req.GetChange() }
+	// An object outside the raft log, such as an incident, is named only at the start of a difference.
+	describesObject := func(line string) bool { return strings.HasPrefix(line, req.GetObject()+":") }
 	switch {
 	case req.GetSince() != nil && r.At.Before(req.GetSince().AsTime()),
 		req.GetBy() != "" && req.GetBy() != string(r.By) && req.GetBy() != role,
 		req.GetChange() != "" && !slices.ContainsFunc(r.Kinds, kind),
-		req.GetObject() != "" && !slices.Contains(r.Objects, req.GetObject()),
+		req.GetObject() != "" && !slices.Contains(r.Objects, req.GetObject()) && !slices.ContainsFunc(r.Differences, describesObject),
 		req.GetWithoutLeases() && len(r.Kinds) == 1 && r.Kinds[0].Kind == "PutLease":
 		return false
 	}

@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/internal/convert"
@@ -19,7 +20,9 @@ import (
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/incident/history"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -146,10 +149,22 @@ func (s *Server) notRecordedError(subject string) error {
 	return apierror.WithReason(codes.NotFound, apierror.ReasonNotFound, strings.Join(clauses, "; ")).Err()
 }
 
-// MarkIncident records an operator's judgement of whether an incident was an attack. This mark is
-// stored in this node's history, from which the other nodes replicate it. An ongoing incident that
-// only the leader knows so far is marked on the leader.
+// MarkIncident records an operator's judgement of whether an incident was an attack. The leader
+// writes it to the audit log and to its history, from which the other nodes replicate it.
 func (s *incidentService) MarkIncident(ctx context.Context, req *pb.MarkIncidentRequest) (*pb.MarkIncidentResponse, error) {
+	const method = pb.IncidentService_MarkIncident_FullMethodName
+	out, err := runOnLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.MarkIncidentResponse, error) {
+		return s.markAsLeader(ctx, req)
+	})
+	if _, leads, _ := s.ctrl.Leader(); err == nil && !leads {
+		// The caller may read the incident from this node next. If this copy of the mark fails,
+		// replication brings another.
+		_ = s.deps.History.Mark(out.GetIncident().GetId(), proto.CloneOf(out.GetIncident().GetMark()))
+	}
+	return out, err
+}
+
+func (s *incidentService) markAsLeader(ctx context.Context, req *pb.MarkIncidentRequest) (*pb.MarkIncidentResponse, error) {
 	by, err := authenticatedCaller(ctx)
 	if err != nil {
 		return nil, err
@@ -160,11 +175,7 @@ func (s *incidentService) MarkIncident(ctx context.Context, req *pb.MarkIncident
 		v.Add("reason", "it is missing, too long, or not one line", fmt.Sprintf("describe the traffic in at most %d characters", limit.MaxReason))
 		return nil, v.Err()
 	}
-	lookup := &pb.GetIncidentRequest{Id: req.GetId()}
-	in, err := s.findIncident(lookup)
-	if status.Code(err) == codes.NotFound && s.ongoingIncidentFromLeader(ctx, lookup) != nil {
-		return s.markOnLeader(ctx, req)
-	}
+	in, err := s.findIncident(&pb.GetIncidentRequest{Id: req.GetId()})
 	if err != nil {
 		return nil, err
 	}
@@ -175,12 +186,16 @@ func (s *incidentService) MarkIncident(ctx context.Context, req *pb.MarkIncident
 		return nil, status.Errorf(codes.FailedPrecondition, "%s records a full circuit, not an attack, so it cannot be marked; "+
 			"mark the incidents of the customers instead", in.GetId())
 	}
+	// The audit record comes first, so that no mark exists without one.
+	if err := s.auditMark(ctx, controller.Command{By: by.Principal(), Reason: why}, in.GetId(), req.GetNotAnAttack()); err != nil {
+		return nil, err
+	}
 	// Replication keeps the mark with the later timestamp. Date the new mark after the previous
 	// one, which may come from a node whose clock is ahead.
 	at := slices.MaxFunc([]time.Time{s.deps.Now(), in.GetMark().GetAt().AsTime().Add(time.Millisecond)}, time.Time.Compare)
 	in.Mark = &pb.IncidentMark{NotAnAttack: req.GetNotAnAttack(), By: string(by.Principal()), At: convert.TimeProto(at), Reason: why}
 	if err := s.deps.History.Mark(in.GetId(), in.GetMark()); err != nil {
-		return nil, status.Errorf(codes.Unavailable, "cannot save the mark: %v; try another node", err)
+		return nil, status.Errorf(codes.Unavailable, "cannot save the mark: %v; check the leader's disk", err)
 	}
 	s.log.InfoContext(ctx, "incident marked", "incident", in.GetId(), "not_an_attack", req.GetNotAnAttack(), "by", by.Principal(),
 		"reason", why)
@@ -198,21 +213,23 @@ func (s *incidentService) MarkIncident(ctx context.Context, req *pb.MarkIncident
 	return out, nil
 }
 
-// markOnLeader forwards a request to mark an incident to the leader.
-func (s *incidentService) markOnLeader(ctx context.Context, req *pb.MarkIncidentRequest) (*pb.MarkIncidentResponse, error) {
-	leader, _, known := s.ctrl.Leader()
-	out := &pb.MarkIncidentResponse{}
-	err := s.forwardToLeader(ctx, &controller.NotLeaderError{Leader: leader, Known: known}, pb.IncidentService_MarkIncident_FullMethodName, req, out)
-	if err != nil {
-		return nil, err
+// auditMark writes the audit record of a mark. cmd holds the author and the reason.
+func (s *incidentService) auditMark(ctx context.Context, cmd controller.Command, id string, notAnAttack bool) error {
+	what := "counts as an attack again"
+	if notAnAttack {
+		what = "marked as not an attack"
 	}
-	return out, nil
+	cmd.Request = &decide.NoteRequest{Line: "Incident/" + id + ": " + what}
+	out, err := s.ctrl.Write(ctx, cmd)
+	if verdict := out.Decision.Verdict; err == nil && verdict.Kind == record.Refused {
+		return status.Errorf(codes.FailedPrecondition, "cannot record the mark in the audit log: %s", verdict.Reason.Text)
+	}
+	return err
 }
 
 // waitForHistoryCopy waits until another node has replicated this node's history, because an
 // operator's mark on an incident could not be reconstructed if it were lost. It gives up and
-// returns false after four seconds, so that a node stays usable while its peers are down. In a
-// single-node cluster it returns true at once.
+// returns false after four seconds. In a single-node cluster it returns true at once.
 func (s *incidentService) waitForHistoryCopy(ctx context.Context) bool {
 	const patience = 4 * time.Second // two rounds of replication
 	if len(s.otherMembers()) == 0 {

@@ -13,6 +13,8 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -191,5 +193,50 @@ func TestListIncidentsRejectsUnknownCustomer(t *testing.T) {
 		if _, err := client.ListIncidents(t.Context(), &pb.ListIncidentsRequest{Customer: customer}); status.Code(err) != want {
 			t.Errorf("ListIncidents(%s) error = %v, want %v", customer, err, want)
 		}
+	}
+}
+
+// TestMarksAreAudited checks that setting and removing a mark on a follower each leave an audit
+// record with the operator and the reason, which the incident's ID finds.
+func TestMarksAreAudited(t *testing.T) {
+	t.Parallel()
+	l, ids := incidentLab(t, "n2")
+	if err := l.fake.Put(&policy.BeginAudit{}); err != nil {
+		t.Fatal(err)
+	}
+	follower := pb.NewIncidentServiceClient(l.dial("n2", auth.Operator, "alice"))
+	for _, marked := range []bool{true, false} {
+		if _, err := follower.MarkIncident(t.Context(), &pb.MarkIncidentRequest{Id: ids["uni-a"], NotAnAttack: marked, Reason: "a survey"}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	object := "Incident/" + ids["uni-a"]
+	list, err := pb.NewAuditServiceClient(l.dial("n1", auth.Viewer, "v")).List(t.Context(), &pb.AuditServiceListRequest{Object: object})
+	var got []string
+	for _, r := range list.GetRecords() {
+		got = append(got, fmt.Sprint(r.GetBy(), ", ", r.GetReason(), ", ", r.GetDifferences()))
+	}
+	want := []string{
+		"operator/alice, a survey, [" + object + ": marked as not an attack]",
+		"operator/alice, a survey, [" + object + ": counts as an attack again]",
+	}
+	if err != nil || !slices.Equal(got, want) {
+		t.Errorf("audit records of %s = %q, %v; want %q", object, got, err, want)
+	}
+}
+
+// TestAttackListsTheRevisionOfItsRules checks that the actions of an attack include a revision.
+func TestAttackListsTheRevisionOfItsRules(t *testing.T) {
+	l, _ := incidentLab(t)
+	stored, _ := l.fake.State().Mitigation(1)
+	m := *stored
+	m.History = append(slices.Clone(m.History), record.Event{At: labStart, What: record.EventRevised})
+	if err := l.fake.Put(&policy.PutMitigation{Mitigation: &m}); err != nil {
+		t.Fatal(err)
+	}
+	r, err := pb.NewTrafficServiceClient(l.dial("n1", auth.Viewer, "v")).GetAttack(t.Context(), &pb.GetAttackRequest{Mitigation: "M1"})
+	actions := r.GetSummary().GetActions()
+	if !slices.ContainsFunc(actions, func(a *pb.AttackAction) bool { return a.GetWhat() == "revised" }) {
+		t.Errorf("GetAttack(M1) has the actions %v and error %v, want a revision", actions, err)
 	}
 }

@@ -229,10 +229,12 @@ func (t *tickPass) updateCircuit(r *incidentRecord, reading *CircuitReading) {
 	r.lastActive = t.now
 	r.restored = false
 	r.dirty = true
+	fullFor := in.GetHarmedFor().AsDuration()
 	r.recordLoad(reading, before.GetFull(), t.now)
 	for _, start := range reading.Overloaded {
 		r.addFullPeriod(start, start.Add(time.Second))
 	}
+	addHarmPeriod(in, lastFullTime(c), in.GetHarmedFor().AsDuration()-fullFor, 0)
 	filled := c.GetFull() || reading.isOverloaded(t.now)
 	r.recordFloods(reading.Floods, filled, len(t.readings) > 1, t.now)
 	r.logCircuitChanges(before, t.now)

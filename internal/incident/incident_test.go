@@ -218,7 +218,7 @@ func TestANewNodeContinuesAnIncident(t *testing.T) {
 	w.store = node
 	w.runFor(time.Minute)
 	want.UnknownFor.Seconds += 60
-	ignore := protocmp.IgnoreFields(want, "followed")
+	ignore := protocmp.IgnoreFields(want, "followed", "harm_periods")
 	if diff := cmp.Diff(want, onlyIncident(t, node), protocmp.Transform(), ignore); diff != "" {
 		t.Errorf("incident on the new leader (-want +got):\n%s", diff)
 	}

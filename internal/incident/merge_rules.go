@@ -34,6 +34,8 @@ func incidentMergeRules() []mergeRule[*pb.Incident] {
 		preferGreatest[m]("ended state why_code why need bits_per_second observe_mode infrastructure customer_name " +
 			"status assessment quiet_since paged_for back undelivered upstream circuit page_hold worst_attack_unmitigated"),
 		{"harmed_for unknown_for", mergeHarmDurations},
+		{"harm_periods", mergeHarmPeriods},
+		preferGreatest[m]("cut_off"),
 		preferGreatest[m]("undelivered_until"),
 		preferGreatest[m]("harmed_under_rules"),
 		preferGreatest[m]("followed"),

@@ -2,13 +2,14 @@ package incident
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
-	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/internal/line/congestion"
 	"github.com/tidegate/tidegate/policy/reason"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -30,6 +31,8 @@ const (
 	OutcomeExcepted
 	OutcomeHarmless
 	OutcomeDrill
+	// OutcomeOutage means that a mitigation discarded all traffic to its targets.
+	OutcomeOutage
 )
 
 // String returns the label of the outcome. JSON and CSV reports contain these labels as values, so
@@ -48,6 +51,7 @@ func (k OutcomeKind) String() string {
 		OutcomeExcepted:    "exception",
 		OutcomeHarmless:    "harmless",
 		OutcomeDrill:       "drill",
+		OutcomeOutage:      "outage",
 	}[k]
 }
 
@@ -73,6 +77,8 @@ func OutcomeOf(in *pb.Incident) OutcomeKind {
 		return OutcomeFalseAlarm
 	case in.GetKind() == kindHarmless:
 		return OutcomeHarmless
+	case in.GetCutOff():
+		return OutcomeOutage
 	case in.GetWorstAttackUnmitigated():
 		return OutcomeNoRule
 	case in.GetUndelivered():
@@ -112,6 +118,34 @@ func FirstDeliveryTime(in *pb.Incident) *timestamppb.Timestamp {
 	return laterTimestamp(in.GetMitigated(), in.GetUndeliveredUntil())
 }
 
+// TimeToMitigate returns the time from the start of an incident's traffic until its first rules
+// reached a router, and whether that time is known.
+func TimeToMitigate(in *pb.Incident) (time.Duration, bool) {
+	at := FirstDeliveryTime(in)
+	return max(at.AsTime().Sub(in.GetBegan().AsTime()), 0), at != nil
+}
+
+// cutsOffTargets reports whether m currently discards all traffic to its targets.
+func (t *tickPass) cutsOffTargets(m *record.Mitigation) bool {
+	if !m.TakesAll() || !hasActiveRules(m) {
+		return false
+	}
+	_, undelivered := t.store.currentUndelivered().byID[m.ID]
+	return !undelivered
+}
+
+// isCutOff reports whether a mitigation of an incident currently discards all traffic to its targets.
+func (t *tickPass) isCutOff(a *incidentActivity) bool {
+	for _, row := range a.attacks {
+		for _, id := range row.Mitigations {
+			if m, ok := t.state.Mitigation(id); ok && t.cutsOffTargets(m) {
+				return true
+			}
+		}
+	}
+	return slices.ContainsFunc(a.mitigations, t.cutsOffTargets)
+}
+
 // updateDelivery records whether the incident's first rules have failed to reach a router. The
 // argument sinceRules is the time since they were last known to be undelivered, or else since they
 // were started.
@@ -127,7 +161,7 @@ func (t *tickPass) updateDelivery(in *pb.Incident, row *MergedAttack, v StatusWi
 
 // updateOutcome updates the incident's outcome fields for one tick. row is the incident's most
 // urgent attack, and v is its status.
-func (t *tickPass) updateOutcome(in *pb.Incident, row *MergedAttack, v StatusWithReason) {
+func (t *tickPass) updateOutcome(in *pb.Incident, a *incidentActivity, row *MergedAttack, v StatusWithReason) {
 	now := timestamppb.New(t.now)
 	sinceRules := t.now.Sub(laterTimestamp(in.GetMitigated(), in.GetUndeliveredUntil()).AsTime())
 	t.updateDelivery(in, row, v, sinceRules)
@@ -143,9 +177,12 @@ func (t *tickPass) updateOutcome(in *pb.Incident, row *MergedAttack, v StatusWit
 	// The last tick may precede the incident, or the totals adopted from another node.
 	uncounted := max(t.now.Sub(in.GetBegan().AsTime())-harmedOrUnknownFor(in), 0)
 	elapsed := min(t.timeSinceLastTick(), uncounted)
-	harmed := in.GetHarmedFor().AsDuration()
-	unknown := in.GetUnknownFor().AsDuration()
+	var harmed, unknown time.Duration
 	switch {
+	case t.isCutOff(a):
+		in.CutOff = true
+		harmed += elapsed
+		in.Back = nil
 	case outdated:
 		unknown += elapsed
 	case suffers:
@@ -161,8 +198,7 @@ func (t *tickPass) updateOutcome(in *pb.Incident, row *MergedAttack, v StatusWit
 	case v.Status != Over && v.Reason != BusyCode:
 		unknown += elapsed
 	}
-	in.HarmedFor = durationpb.New(harmed)
-	in.UnknownFor = durationpb.New(unknown)
+	addHarmTime(in, t.now, harmed, unknown)
 }
 
 func harmedOrUnknownFor(in *pb.Incident) time.Duration {

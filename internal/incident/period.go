@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/internal/traffic/impact"
@@ -66,7 +65,7 @@ func (r *incidentRecord) backdateStart(a *attackRecord, row *MergedAttack) {
 	}
 	if began := pointTime(chart, rise); rise < reported && began.Before(r.overview.GetBegan().AsTime()) {
 		unchecked := r.overview.GetBegan().AsTime().Sub(began)
-		r.overview.UnknownFor = durationpb.New(r.overview.GetUnknownFor().AsDuration() + unchecked)
+		addHarmTime(r.overview, r.overview.GetBegan().AsTime(), 0, unchecked)
 		r.overview.FirstReported = timestamppb.New(row.First)
 		r.overview.Began = timestamppb.New(began)
 	}

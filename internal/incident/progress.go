@@ -131,7 +131,7 @@ func (t *tickPass) updateStatus(r *incidentRecord, a *incidentActivity) {
 		// A drill causes no harm, and takes no part in the paging for a full circuit.
 		r.updatePage(a.attacks, v, t.now)
 	} else {
-		t.updateOutcome(in, row, v)
+		t.updateOutcome(in, a, row, v)
 		t.updatePageUnlessAwaitingLoad(r, a, row, v)
 	}
 	t.updateOperatorNeededReason(r, v)

@@ -246,6 +246,9 @@ func (t *tickPass) assignMitigation(m *record.Mitigation) {
 		t.getOrAddActivity(manual, m.Created).addMitigation(m)
 	}
 	switch {
+	case t.open[k].hasMitigation(m.ID) && t.cutsOffTargets(m):
+		// The outage lasts as long as the rule, even if the attack has ended.
+		t.getOrAddActivity(k, AttackStartOf(m)).addMitigation(m)
 	case m.Policy != "":
 		// The mitigation is active but has no report, for example because reports are lost in a
 		// restart.

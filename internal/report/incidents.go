@@ -40,7 +40,7 @@ type Incident struct {
 	PeakPackets *float64   `json:"peak_packets_per_second"`
 	Outcome     string     `json:"outcome"`
 	Mitigations []string   `json:"mitigations,omitempty"`
-	// SecondsToMitigate is the time from the first report to the first rule. It is nil if there was
+	// SecondsToMitigate is the time from the attack's start to the first rule. It is nil if there was
 	// no rule, or if an older version recorded the incident.
 	SecondsToMitigate *float64 `json:"seconds_to_mitigate"`
 
@@ -97,8 +97,8 @@ func incidentOf(in *pb.Incident) Incident {
 		}
 		out.SecondsToBack = new(waited.Seconds())
 	}
-	if at := incident.FirstDeliveryTime(in); at != nil {
-		out.SecondsToMitigate = new(max(at.AsTime().Sub(incident.FirstReported(in)).Seconds(), 0))
+	if delay, known := incident.TimeToMitigate(in); known {
+		out.SecondsToMitigate = new(delay.Seconds())
 	}
 	return out
 }

@@ -36,6 +36,8 @@ type Overview struct {
 	Failed   int `json:"rules_failed"`
 	OnLinks  int `json:"on_links"`
 	Observed int `json:"in_observe_mode"`
+	// Outages is the number of incidents in which a mitigation discarded all traffic to its targets.
+	Outages int `json:"outages"`
 	// BeganEarlier is the number of incidents that were already ongoing when the period began.
 	BeganEarlier         int `json:"began_earlier"`
 	FalseAlarms          int `json:"false_alarms"`
@@ -44,7 +46,7 @@ type Overview struct {
 	Excepted             int `json:"under_exceptions"`
 	Drills               int `json:"drills,omitempty"`
 
-	// MedianSecondsToMitigate and LongestSecondsToMitigate describe the time from the first report
+	// MedianSecondsToMitigate and LongestSecondsToMitigate describe the time from the attack's start
 	// to the first rule. They are nil if no incident had a rule.
 	MedianSecondsToMitigate  *float64 `json:"median_seconds_to_mitigate"`
 	LongestSecondsToMitigate *float64 `json:"longest_seconds_to_mitigate"`
@@ -131,6 +133,8 @@ func overviewOf(all []Incident, from, to time.Time) *Overview {
 			o.Mitigated++
 		case incident.OutcomeFailed, incident.OutcomeUndelivered:
 			o.Failed++
+		case incident.OutcomeOutage:
+			o.Outages++
 		case incident.OutcomeLink:
 			o.OnLinks++
 		case incident.OutcomeObserved:
@@ -138,7 +142,7 @@ func overviewOf(all []Incident, from, to time.Time) *Overview {
 		case incident.OutcomeNoRule, incident.OutcomeHarmless:
 			// These outcomes have no counter of their own.
 		}
-		if in.SecondsToMitigate != nil {
+		if in.SecondsToMitigate != nil && in.kind != incident.OutcomeOutage {
 			delays = append(delays, *in.SecondsToMitigate)
 		}
 		if in.Began.Before(from) {
@@ -174,7 +178,7 @@ func (o *Overview) Figures() []Figure {
 		out = append(out, Figure{"Highest peak", Outcome{Peak: o.Largest[0].Peak}.PeakText(), "reported or estimated"})
 	}
 	if o.MedianSecondsToMitigate != nil {
-		out = append(out, Figure{"Time to mitigate", delayText(*o.MedianSecondsToMitigate), "median after detection; longest " + delayText(*o.LongestSecondsToMitigate)})
+		out = append(out, Figure{"Time to mitigate", delayText(*o.MedianSecondsToMitigate), "median; longest " + delayText(*o.LongestSecondsToMitigate)})
 	}
 	return append(out, Figure{"False alarms", strconv.Itoa(o.FalseAlarms), fmt.Sprintf("%d with rules", o.FalseAlarmsWithRules)})
 }
@@ -185,15 +189,18 @@ func (o *Overview) Notes() string {
 		"An incident groups the attacks on one victim, and ends after ten minutes without an attack. False alarms are not counted as incidents.",
 	}
 	if o.MedianSecondsToMitigate != nil {
-		notes = append(notes, "The time to mitigate runs from the detector's first report to the first rule, so it excludes the time to detect.")
+		notes = append(notes, "The time to mitigate runs from the attack's start to the first rule. If the flows do not show the start, it is the first report.")
 	}
 	if o.Failed > 0 {
 		notes = append(notes, "In "+format.Plural(o.Failed, "incident")+" the rules reached no router or did not prevent harm.")
 	}
+	if o.Outages > 0 {
+		notes = append(notes, "In "+format.Plural(o.Outages, "incident")+" all traffic to the targets was discarded, which counts as harm and not as mitigated.")
+	}
 	if o.Harm.Unrecorded > 0 {
 		notes = append(notes, "Harm was not recorded for "+format.Plural(o.Harm.Unrecorded, "older incident")+", whose entire duration counts as unknown.")
 	}
-	if rest := o.Incidents - o.Mitigated - o.Failed; rest > 0 {
+	if rest := o.Incidents - o.Mitigated - o.Failed - o.Outages; rest > 0 {
 		notes = append(notes, fmt.Sprintf("Without a rule: %d on link addresses, %d in observe mode, %d other.", o.OnLinks, o.Observed, rest-o.OnLinks-o.Observed))
 	}
 	if o.BeganEarlier > 0 {

@@ -25,6 +25,7 @@ func (o *Customer) filterIncident(in *pb.Incident) *pb.Incident {
 		FirstReported: in.GetFirstReported(), WorstAttackUnmitigated: in.GetWorstAttackUnmitigated(),
 		Status: in.GetStatus(), QuietSince: in.GetQuietSince(), HarmedFor: in.GetHarmedFor(), UnknownFor: in.GetUnknownFor(), Back: in.GetBack(),
 		Undelivered: in.GetUndelivered(), UndeliveredUntil: in.GetUndeliveredUntil(), HarmedUnderRules: in.GetHarmedUnderRules(),
+		CutOff: in.GetCutOff(), HarmPeriods: in.GetHarmPeriods(),
 	}
 	if in.GetWhyCode() == string(reason.Excepted) {
 		out.WhyCode = in.GetWhyCode()

@@ -124,8 +124,8 @@ func (p *Printer) describePeriodAndPeak(in *pb.Incident) string {
 func (p *Printer) printIncidentDetails(in *pb.Incident) {
 	p.printField("Link", in.GetLink())
 	p.printField("Ended", p.formatTimeAndDistance(in.GetEnded()))
-	if at := incident.FirstDeliveryTime(in); at != nil {
-		p.printField("First rule", FormatDuration(at.AsTime().Sub(incident.FirstReported(in)))+" after the first report")
+	if delay, known := incident.TimeToMitigate(in); known {
+		p.printField("First rule", FormatDuration(delay)+" after the attack began")
 	}
 	if !incident.IsDrill(in) { // A search by address finds only real attacks.
 		p.printLargestAttackCommand(in.GetAttacks())

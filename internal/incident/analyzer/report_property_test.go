@@ -167,7 +167,9 @@ func checkReportAgainstTruth(t *testing.T, truth simulatedIncident) {
 	within("seconds of harm", harm, offline-float64(truth.undetected)-outages*checkDelay, offline+outages*checkDelay)
 	within("seconds harmed or unknown", harmedOrUnknown, offline+float64(truth.gap)-outages*checkDelay, longestWait)
 	within("seconds until online", *got.SecondsToBack, offline-outages*checkDelay, longestWait)
-	within("longest seconds to mitigate", *r.Overview.LongestSecondsToMitigate, float64(truth.withoutRule), float64(truth.withoutRule+1))
+	// The time to mitigate includes the time to detect, and so has the error of the start.
+	untilRule := began.Sub(got.Began).Seconds() + float64(truth.undetected+truth.withoutRule)
+	within("longest seconds to mitigate", *r.Overview.LongestSecondsToMitigate, untilRule-0.001, untilRule+1)
 	flood := spoofedFlood(truth.gigabits)
 	within("ratio of the peak to the flood's rate", *got.Peak/(8*flood.PPS*float64(flood.Size[0][0])), 0.95, 1.15)
 

@@ -63,7 +63,11 @@ func (f *Filter) matchesIncident(in *pb.Incident) bool {
 	if isDuplicate(in) || hidden || !fieldsMatch {
 		return false
 	}
-	return f.overlapsPeriod(in.GetBegan(), incident.TrafficEnd(in), in.GetEnded()) && f.matchesAnyTarget(in.GetTargets())
+	end := incident.TrafficEnd(in)
+	if in.GetCutOff() {
+		end = in.GetEnded() // The outage may outlast the traffic.
+	}
+	return f.overlapsPeriod(in.GetBegan(), end, in.GetEnded()) && f.matchesAnyTarget(in.GetTargets())
 }
 
 // SelectsAttack reports whether an attack matches the filter's customer, mitigation, period and

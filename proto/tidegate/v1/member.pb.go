@@ -857,7 +857,9 @@ type ShareTrafficRequest struct {
 	// Incident.paged_for, by the keys of incidents.
 	IncidentPages map[string]IncidentNeed `protobuf:"bytes,71,rep,name=incident_pages,json=incidentPages,proto3" json:"incident_pages,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value,enum=tidegate.v1.IncidentNeed"`
 	// The leader's incidents of congested transit circuits, with their timelines and charts.
-	Circuits      []*Incident `protobuf:"bytes,110,rep,name=circuits,proto3" json:"circuits,omitempty"`
+	Circuits []*Incident `protobuf:"bytes,110,rep,name=circuits,proto3" json:"circuits,omitempty"`
+	// The leader's records of other incidents that have changed, with all their details.
+	Records       []*Incident `protobuf:"bytes,120,rep,name=records,proto3" json:"records,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1000,6 +1002,13 @@ func (x *ShareTrafficRequest) GetIncidentPages() map[string]IncidentNeed {
 func (x *ShareTrafficRequest) GetCircuits() []*Incident {
 	if x != nil {
 		return x.Circuits
+	}
+	return nil
+}
+
+func (x *ShareTrafficRequest) GetRecords() []*Incident {
+	if x != nil {
+		return x.Records
 	}
 	return nil
 }
@@ -1980,7 +1989,7 @@ const file_tidegate_v1_member_proto_rawDesc = "" +
 	"\bWithheld\x12\x16\n" +
 	"\x06router\x18\x01 \x01(\tR\x06router\x12\x12\n" +
 	"\x04code\x18\x02 \x01(\tR\x04code\x12\x10\n" +
-	"\x03why\x18\x03 \x01(\tR\x03why\"\xcf\b\n" +
+	"\x03why\x18\x03 \x01(\tR\x03why\"\x80\t\n" +
 	"\x13ShareTrafficRequest\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x14\n" +
 	"\x05whole\x18\x02 \x01(\bR\x05whole\x125\n" +
@@ -1998,7 +2007,8 @@ const file_tidegate_v1_member_proto_rawDesc = "" +
 	"\tunchecked\x18\r \x01(\tR\tunchecked\x12:\n" +
 	"\alacking\x18F \x03(\v2 .tidegate.v1.UnreachedMitigationR\alacking\x12Z\n" +
 	"\x0eincident_pages\x18G \x03(\v23.tidegate.v1.ShareTrafficRequest.IncidentPagesEntryR\rincidentPages\x121\n" +
-	"\bcircuits\x18n \x03(\v2\x15.tidegate.v1.IncidentR\bcircuits\x1a<\n" +
+	"\bcircuits\x18n \x03(\v2\x15.tidegate.v1.IncidentR\bcircuits\x12/\n" +
+	"\arecords\x18x \x03(\v2\x15.tidegate.v1.IncidentR\arecords\x1a<\n" +
 	"\x0eIncidentsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aA\n" +
@@ -2179,45 +2189,46 @@ var file_tidegate_v1_member_proto_depIdxs = []int32{
 	13, // 19: tidegate.v1.ShareTrafficRequest.lacking:type_name -> tidegate.v1.UnreachedMitigation
 	27, // 20: tidegate.v1.ShareTrafficRequest.incident_pages:type_name -> tidegate.v1.ShareTrafficRequest.IncidentPagesEntry
 	39, // 21: tidegate.v1.ShareTrafficRequest.circuits:type_name -> tidegate.v1.Incident
-	35, // 22: tidegate.v1.UnreachedMitigation.since:type_name -> google.protobuf.Timestamp
-	36, // 23: tidegate.v1.ReportedAttack.attack:type_name -> tidegate.v1.Attack
-	40, // 24: tidegate.v1.ReportedAttack.verdict:type_name -> tidegate.v1.VerdictKind
-	35, // 25: tidegate.v1.ReportedAttack.measured:type_name -> google.protobuf.Timestamp
-	41, // 26: tidegate.v1.TrafficSum.point:type_name -> tidegate.v1.TrafficPoint
-	17, // 27: tidegate.v1.ShareTrafficResponse.counts:type_name -> tidegate.v1.MitigationCount
-	42, // 28: tidegate.v1.SyncCollectorsRequest.known:type_name -> tidegate.v1.CollectorMemory
-	42, // 29: tidegate.v1.SyncCollectorsResponse.newer:type_name -> tidegate.v1.CollectorMemory
-	43, // 30: tidegate.v1.SyncCollectorsResponse.probes:type_name -> tidegate.v1.ProbeMemory
-	35, // 31: tidegate.v1.SyncHistoryRequest.since:type_name -> google.protobuf.Timestamp
-	22, // 32: tidegate.v1.SyncHistoryResponse.entries:type_name -> tidegate.v1.HistoryEntry
-	28, // 33: tidegate.v1.SyncHistoryResponse.digests:type_name -> tidegate.v1.SyncHistoryResponse.DigestsEntry
-	39, // 34: tidegate.v1.HistoryEntry.incident:type_name -> tidegate.v1.Incident
-	23, // 35: tidegate.v1.HistoryEntry.mitigation:type_name -> tidegate.v1.MitigationHistory
-	35, // 36: tidegate.v1.MitigationHistory.created:type_name -> google.protobuf.Timestamp
-	35, // 37: tidegate.v1.MitigationHistory.last:type_name -> google.protobuf.Timestamp
-	44, // 38: tidegate.v1.MitigationHistory.traffic:type_name -> tidegate.v1.GetTrafficResponse
-	45, // 39: tidegate.v1.ShareTrafficRequest.IncidentPagesEntry.value:type_name -> tidegate.v1.IncidentNeed
-	0,  // 40: tidegate.v1.MemberService.LocalStatus:input_type -> tidegate.v1.LocalStatusRequest
-	2,  // 41: tidegate.v1.MemberService.Checkpoints:input_type -> tidegate.v1.CheckpointsRequest
-	5,  // 42: tidegate.v1.MemberService.ConvictRule:input_type -> tidegate.v1.ConvictRuleRequest
-	7,  // 43: tidegate.v1.MemberService.ReportCanary:input_type -> tidegate.v1.ReportCanaryRequest
-	9,  // 44: tidegate.v1.MemberService.WantedRoutes:input_type -> tidegate.v1.WantedRoutesRequest
-	12, // 45: tidegate.v1.MemberService.ShareTraffic:input_type -> tidegate.v1.ShareTrafficRequest
-	18, // 46: tidegate.v1.MemberService.SyncCollectors:input_type -> tidegate.v1.SyncCollectorsRequest
-	20, // 47: tidegate.v1.HistoryService.SyncHistory:input_type -> tidegate.v1.SyncHistoryRequest
-	1,  // 48: tidegate.v1.MemberService.LocalStatus:output_type -> tidegate.v1.LocalStatusResponse
-	3,  // 49: tidegate.v1.MemberService.Checkpoints:output_type -> tidegate.v1.CheckpointsResponse
-	6,  // 50: tidegate.v1.MemberService.ConvictRule:output_type -> tidegate.v1.ConvictRuleResponse
-	8,  // 51: tidegate.v1.MemberService.ReportCanary:output_type -> tidegate.v1.ReportCanaryResponse
-	10, // 52: tidegate.v1.MemberService.WantedRoutes:output_type -> tidegate.v1.WantedRoutesResponse
-	16, // 53: tidegate.v1.MemberService.ShareTraffic:output_type -> tidegate.v1.ShareTrafficResponse
-	19, // 54: tidegate.v1.MemberService.SyncCollectors:output_type -> tidegate.v1.SyncCollectorsResponse
-	21, // 55: tidegate.v1.HistoryService.SyncHistory:output_type -> tidegate.v1.SyncHistoryResponse
-	48, // [48:56] is the sub-list for method output_type
-	40, // [40:48] is the sub-list for method input_type
-	40, // [40:40] is the sub-list for extension type_name
-	40, // [40:40] is the sub-list for extension extendee
-	0,  // [0:40] is the sub-list for field type_name
+	39, // 22: tidegate.v1.ShareTrafficRequest.records:type_name -> tidegate.v1.Incident
+	35, // 23: tidegate.v1.UnreachedMitigation.since:type_name -> google.protobuf.Timestamp
+	36, // 24: tidegate.v1.ReportedAttack.attack:type_name -> tidegate.v1.Attack
+	40, // 25: tidegate.v1.ReportedAttack.verdict:type_name -> tidegate.v1.VerdictKind
+	35, // 26: tidegate.v1.ReportedAttack.measured:type_name -> google.protobuf.Timestamp
+	41, // 27: tidegate.v1.TrafficSum.point:type_name -> tidegate.v1.TrafficPoint
+	17, // 28: tidegate.v1.ShareTrafficResponse.counts:type_name -> tidegate.v1.MitigationCount
+	42, // 29: tidegate.v1.SyncCollectorsRequest.known:type_name -> tidegate.v1.CollectorMemory
+	42, // 30: tidegate.v1.SyncCollectorsResponse.newer:type_name -> tidegate.v1.CollectorMemory
+	43, // 31: tidegate.v1.SyncCollectorsResponse.probes:type_name -> tidegate.v1.ProbeMemory
+	35, // 32: tidegate.v1.SyncHistoryRequest.since:type_name -> google.protobuf.Timestamp
+	22, // 33: tidegate.v1.SyncHistoryResponse.entries:type_name -> tidegate.v1.HistoryEntry
+	28, // 34: tidegate.v1.SyncHistoryResponse.digests:type_name -> tidegate.v1.SyncHistoryResponse.DigestsEntry
+	39, // 35: tidegate.v1.HistoryEntry.incident:type_name -> tidegate.v1.Incident
+	23, // 36: tidegate.v1.HistoryEntry.mitigation:type_name -> tidegate.v1.MitigationHistory
+	35, // 37: tidegate.v1.MitigationHistory.created:type_name -> google.protobuf.Timestamp
+	35, // 38: tidegate.v1.MitigationHistory.last:type_name -> google.protobuf.Timestamp
+	44, // 39: tidegate.v1.MitigationHistory.traffic:type_name -> tidegate.v1.GetTrafficResponse
+	45, // 40: tidegate.v1.ShareTrafficRequest.IncidentPagesEntry.value:type_name -> tidegate.v1.IncidentNeed
+	0,  // 41: tidegate.v1.MemberService.LocalStatus:input_type -> tidegate.v1.LocalStatusRequest
+	2,  // 42: tidegate.v1.MemberService.Checkpoints:input_type -> tidegate.v1.CheckpointsRequest
+	5,  // 43: tidegate.v1.MemberService.ConvictRule:input_type -> tidegate.v1.ConvictRuleRequest
+	7,  // 44: tidegate.v1.MemberService.ReportCanary:input_type -> tidegate.v1.ReportCanaryRequest
+	9,  // 45: tidegate.v1.MemberService.WantedRoutes:input_type -> tidegate.v1.WantedRoutesRequest
+	12, // 46: tidegate.v1.MemberService.ShareTraffic:input_type -> tidegate.v1.ShareTrafficRequest
+	18, // 47: tidegate.v1.MemberService.SyncCollectors:input_type -> tidegate.v1.SyncCollectorsRequest
+	20, // 48: tidegate.v1.HistoryService.SyncHistory:input_type -> tidegate.v1.SyncHistoryRequest
+	1,  // 49: tidegate.v1.MemberService.LocalStatus:output_type -> tidegate.v1.LocalStatusResponse
+	3,  // 50: tidegate.v1.MemberService.Checkpoints:output_type -> tidegate.v1.CheckpointsResponse
+	6,  // 51: tidegate.v1.MemberService.ConvictRule:output_type -> tidegate.v1.ConvictRuleResponse
+	8,  // 52: tidegate.v1.MemberService.ReportCanary:output_type -> tidegate.v1.ReportCanaryResponse
+	10, // 53: tidegate.v1.MemberService.WantedRoutes:output_type -> tidegate.v1.WantedRoutesResponse
+	16, // 54: tidegate.v1.MemberService.ShareTraffic:output_type -> tidegate.v1.ShareTrafficResponse
+	19, // 55: tidegate.v1.MemberService.SyncCollectors:output_type -> tidegate.v1.SyncCollectorsResponse
+	21, // 56: tidegate.v1.HistoryService.SyncHistory:output_type -> tidegate.v1.SyncHistoryResponse
+	49, // [49:57] is the sub-list for method output_type
+	41, // [41:49] is the sub-list for method input_type
+	41, // [41:41] is the sub-list for extension type_name
+	41, // [41:41] is the sub-list for extension extendee
+	0,  // [0:41] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_member_proto_init() }

@@ -2459,6 +2459,11 @@ type Incident struct {
 	// True if the incident had rules, but none for an attack that was large for the customer's line
 	// or larger than all mitigated ones.
 	WorstAttackUnmitigated bool `protobuf:"varint,95,opt,name=worst_attack_unmitigated,json=worstAttackUnmitigated,proto3" json:"worst_attack_unmitigated,omitempty"`
+	// True if a mitigation discarded all traffic to its targets. That time is part of harmed_for.
+	CutOff bool `protobuf:"varint,120,opt,name=cut_off,json=cutOff,proto3" json:"cut_off,omitempty"`
+	// The periods in which harmed_for and unknown_for accrued, oldest first. Beyond 32, neighbouring
+	// periods are joined. Older versions recorded none.
+	HarmPeriods []*HarmPeriod `protobuf:"bytes,121,rep,name=harm_periods,json=harmPeriods,proto3" json:"harm_periods,omitempty"`
 	// Up to 500 events in chronological order. The first 100 are always kept.
 	Timeline []*IncidentEvent `protobuf:"bytes,30,rep,name=timeline,proto3" json:"timeline,omitempty"`
 	// The combined traffic of all attacks of the incident, excluding baseline traffic.
@@ -2797,6 +2802,20 @@ func (x *Incident) GetWorstAttackUnmitigated() bool {
 	return false
 }
 
+func (x *Incident) GetCutOff() bool {
+	if x != nil {
+		return x.CutOff
+	}
+	return false
+}
+
+func (x *Incident) GetHarmPeriods() []*HarmPeriod {
+	if x != nil {
+		return x.HarmPeriods
+	}
+	return nil
+}
+
 func (x *Incident) GetTimeline() []*IncidentEvent {
 	if x != nil {
 		return x.Timeline
@@ -2832,6 +2851,76 @@ func (x *Incident) GetSeries() []*Series {
 	return nil
 }
 
+// HarmPeriod is a period of an incident in which the customer was harmed, or not known to be online.
+type HarmPeriod struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	From  *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"`
+	Until *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=until,proto3" json:"until,omitempty"`
+	// The parts of Incident.harmed_for and of Incident.unknown_for that lie in the period.
+	HarmedFor     *durationpb.Duration `protobuf:"bytes,3,opt,name=harmed_for,json=harmedFor,proto3" json:"harmed_for,omitempty"`
+	UnknownFor    *durationpb.Duration `protobuf:"bytes,4,opt,name=unknown_for,json=unknownFor,proto3" json:"unknown_for,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HarmPeriod) Reset() {
+	*x = HarmPeriod{}
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HarmPeriod) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HarmPeriod) ProtoMessage() {}
+
+func (x *HarmPeriod) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HarmPeriod.ProtoReflect.Descriptor instead.
+func (*HarmPeriod) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *HarmPeriod) GetFrom() *timestamppb.Timestamp {
+	if x != nil {
+		return x.From
+	}
+	return nil
+}
+
+func (x *HarmPeriod) GetUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Until
+	}
+	return nil
+}
+
+func (x *HarmPeriod) GetHarmedFor() *durationpb.Duration {
+	if x != nil {
+		return x.HarmedFor
+	}
+	return nil
+}
+
+func (x *HarmPeriod) GetUnknownFor() *durationpb.Duration {
+	if x != nil {
+		return x.UnknownFor
+	}
+	return nil
+}
+
 // IncidentEvent is one entry in an incident's timeline.
 type IncidentEvent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2851,7 +2940,7 @@ type IncidentEvent struct {
 
 func (x *IncidentEvent) Reset() {
 	*x = IncidentEvent{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[16]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2863,7 +2952,7 @@ func (x *IncidentEvent) String() string {
 func (*IncidentEvent) ProtoMessage() {}
 
 func (x *IncidentEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[16]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2876,7 +2965,7 @@ func (x *IncidentEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IncidentEvent.ProtoReflect.Descriptor instead.
 func (*IncidentEvent) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{16}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *IncidentEvent) GetAt() *timestamppb.Timestamp {
@@ -2928,7 +3017,7 @@ type IncidentMark struct {
 
 func (x *IncidentMark) Reset() {
 	*x = IncidentMark{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[17]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2940,7 +3029,7 @@ func (x *IncidentMark) String() string {
 func (*IncidentMark) ProtoMessage() {}
 
 func (x *IncidentMark) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[17]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2953,7 +3042,7 @@ func (x *IncidentMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IncidentMark.ProtoReflect.Descriptor instead.
 func (*IncidentMark) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{17}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *IncidentMark) GetNotAnAttack() bool {
@@ -3006,7 +3095,7 @@ type Harm struct {
 
 func (x *Harm) Reset() {
 	*x = Harm{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[18]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3018,7 +3107,7 @@ func (x *Harm) String() string {
 func (*Harm) ProtoMessage() {}
 
 func (x *Harm) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[18]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3031,7 +3120,7 @@ func (x *Harm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Harm.ProtoReflect.Descriptor instead.
 func (*Harm) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{18}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Harm) GetCustomer() string {
@@ -3101,7 +3190,7 @@ type SampledSources struct {
 
 func (x *SampledSources) Reset() {
 	*x = SampledSources{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[19]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3113,7 +3202,7 @@ func (x *SampledSources) String() string {
 func (*SampledSources) ProtoMessage() {}
 
 func (x *SampledSources) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[19]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3126,7 +3215,7 @@ func (x *SampledSources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SampledSources.ProtoReflect.Descriptor instead.
 func (*SampledSources) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{19}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SampledSources) GetSources() []*SampledSource {
@@ -3190,7 +3279,7 @@ type SampledSource struct {
 
 func (x *SampledSource) Reset() {
 	*x = SampledSource{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[20]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3202,7 +3291,7 @@ func (x *SampledSource) String() string {
 func (*SampledSource) ProtoMessage() {}
 
 func (x *SampledSource) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[20]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3215,7 +3304,7 @@ func (x *SampledSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SampledSource.ProtoReflect.Descriptor instead.
 func (*SampledSource) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{20}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SampledSource) GetAddress() string {
@@ -3349,7 +3438,7 @@ type ListIncidentsRequest struct {
 
 func (x *ListIncidentsRequest) Reset() {
 	*x = ListIncidentsRequest{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[21]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3361,7 +3450,7 @@ func (x *ListIncidentsRequest) String() string {
 func (*ListIncidentsRequest) ProtoMessage() {}
 
 func (x *ListIncidentsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[21]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3374,7 +3463,7 @@ func (x *ListIncidentsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListIncidentsRequest.ProtoReflect.Descriptor instead.
 func (*ListIncidentsRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{21}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListIncidentsRequest) GetCustomer() string {
@@ -3454,7 +3543,7 @@ type ListIncidentsResponse struct {
 
 func (x *ListIncidentsResponse) Reset() {
 	*x = ListIncidentsResponse{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[22]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3466,7 +3555,7 @@ func (x *ListIncidentsResponse) String() string {
 func (*ListIncidentsResponse) ProtoMessage() {}
 
 func (x *ListIncidentsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[22]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3479,7 +3568,7 @@ func (x *ListIncidentsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListIncidentsResponse.ProtoReflect.Descriptor instead.
 func (*ListIncidentsResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{22}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListIncidentsResponse) GetIncidents() []*Incident {
@@ -3522,7 +3611,7 @@ type GetIncidentRequest struct {
 
 func (x *GetIncidentRequest) Reset() {
 	*x = GetIncidentRequest{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[23]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3534,7 +3623,7 @@ func (x *GetIncidentRequest) String() string {
 func (*GetIncidentRequest) ProtoMessage() {}
 
 func (x *GetIncidentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[23]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3547,7 +3636,7 @@ func (x *GetIncidentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetIncidentRequest.ProtoReflect.Descriptor instead.
 func (*GetIncidentRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{23}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *GetIncidentRequest) GetId() string {
@@ -3583,7 +3672,7 @@ type GetIncidentResponse struct {
 
 func (x *GetIncidentResponse) Reset() {
 	*x = GetIncidentResponse{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[24]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3595,7 +3684,7 @@ func (x *GetIncidentResponse) String() string {
 func (*GetIncidentResponse) ProtoMessage() {}
 
 func (x *GetIncidentResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[24]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3608,7 +3697,7 @@ func (x *GetIncidentResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetIncidentResponse.ProtoReflect.Descriptor instead.
 func (*GetIncidentResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{24}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *GetIncidentResponse) GetIncident() *Incident {
@@ -3645,7 +3734,7 @@ type MarkIncidentRequest struct {
 
 func (x *MarkIncidentRequest) Reset() {
 	*x = MarkIncidentRequest{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[25]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3657,7 +3746,7 @@ func (x *MarkIncidentRequest) String() string {
 func (*MarkIncidentRequest) ProtoMessage() {}
 
 func (x *MarkIncidentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[25]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3670,7 +3759,7 @@ func (x *MarkIncidentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkIncidentRequest.ProtoReflect.Descriptor instead.
 func (*MarkIncidentRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{25}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *MarkIncidentRequest) GetId() string {
@@ -3707,7 +3796,7 @@ type MarkIncidentResponse struct {
 
 func (x *MarkIncidentResponse) Reset() {
 	*x = MarkIncidentResponse{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[26]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3719,7 +3808,7 @@ func (x *MarkIncidentResponse) String() string {
 func (*MarkIncidentResponse) ProtoMessage() {}
 
 func (x *MarkIncidentResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[26]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3732,7 +3821,7 @@ func (x *MarkIncidentResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkIncidentResponse.ProtoReflect.Descriptor instead.
 func (*MarkIncidentResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{26}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *MarkIncidentResponse) GetIncident() *Incident {
@@ -3769,7 +3858,7 @@ type AttackAction struct {
 
 func (x *AttackAction) Reset() {
 	*x = AttackAction{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[27]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3781,7 +3870,7 @@ func (x *AttackAction) String() string {
 func (*AttackAction) ProtoMessage() {}
 
 func (x *AttackAction) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[27]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3794,7 +3883,7 @@ func (x *AttackAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttackAction.ProtoReflect.Descriptor instead.
 func (*AttackAction) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{27}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *AttackAction) GetAt() *timestamppb.Timestamp {
@@ -3836,7 +3925,7 @@ type Breakdown struct {
 
 func (x *Breakdown) Reset() {
 	*x = Breakdown{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[28]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3848,7 +3937,7 @@ func (x *Breakdown) String() string {
 func (*Breakdown) ProtoMessage() {}
 
 func (x *Breakdown) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[28]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3861,7 +3950,7 @@ func (x *Breakdown) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Breakdown.ProtoReflect.Descriptor instead.
 func (*Breakdown) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{28}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Breakdown) GetDimension() string {
@@ -3901,7 +3990,7 @@ type TrafficPart struct {
 
 func (x *TrafficPart) Reset() {
 	*x = TrafficPart{}
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[29]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3913,7 +4002,7 @@ func (x *TrafficPart) String() string {
 func (*TrafficPart) ProtoMessage() {}
 
 func (x *TrafficPart) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_traffic_proto_msgTypes[29]
+	mi := &file_tidegate_v1_traffic_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3926,7 +4015,7 @@ func (x *TrafficPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrafficPart.ProtoReflect.Descriptor instead.
 func (*TrafficPart) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{29}
+	return file_tidegate_v1_traffic_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *TrafficPart) GetValue() string {
@@ -4203,7 +4292,7 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\amissing\x18\n" +
 	" \x03(\tR\amissing\x12\x16\n" +
 	"\x06origin\x18< \x01(\tR\x06originB\x18\n" +
-	"\x16_usual_bits_per_second\"\x98\x10\n" +
+	"\x16_usual_bits_per_second\"\xed\x10\n" +
 	"\bIncident\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12-\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x19.tidegate.v1.IncidentKindR\x04kind\x12\x1a\n" +
@@ -4252,12 +4341,22 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\bupstream\x18n \x01(\tR\bupstream\x127\n" +
 	"\acircuit\x18o \x01(\v2\x1d.tidegate.v1.CongestedCircuitR\acircuit\x122\n" +
 	"\tpage_hold\x18p \x01(\x0e2\x15.tidegate.v1.PageHoldR\bpageHold\x128\n" +
-	"\x18worst_attack_unmitigated\x18_ \x01(\bR\x16worstAttackUnmitigated\x126\n" +
+	"\x18worst_attack_unmitigated\x18_ \x01(\bR\x16worstAttackUnmitigated\x12\x17\n" +
+	"\acut_off\x18x \x01(\bR\x06cutOff\x12:\n" +
+	"\fharm_periods\x18y \x03(\v2\x17.tidegate.v1.HarmPeriodR\vharmPeriods\x126\n" +
 	"\btimeline\x18\x1e \x03(\v2\x1a.tidegate.v1.IncidentEventR\btimeline\x129\n" +
 	"\atraffic\x18\x1f \x01(\v2\x1f.tidegate.v1.GetTrafficResponseR\atraffic\x124\n" +
 	"\aattacks\x18  \x03(\v2\x1a.tidegate.v1.AttackSummaryR\aattacks\x125\n" +
 	"\asources\x18! \x01(\v2\x1b.tidegate.v1.SampledSourcesR\asources\x12+\n" +
-	"\x06series\x18O \x03(\v2\x13.tidegate.v1.SeriesR\x06series\"\x9b\x01\n" +
+	"\x06series\x18O \x03(\v2\x13.tidegate.v1.SeriesR\x06series\"\xe4\x01\n" +
+	"\n" +
+	"HarmPeriod\x12.\n" +
+	"\x04from\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04from\x120\n" +
+	"\x05until\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x128\n" +
+	"\n" +
+	"harmed_for\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\tharmedFor\x12:\n" +
+	"\vunknown_for\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"unknownFor\"\x9b\x01\n" +
 	"\rIncidentEvent\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x12\n" +
 	"\x04what\x18\x02 \x01(\tR\x04what\x12\x12\n" +
@@ -4407,7 +4506,7 @@ func file_tidegate_v1_traffic_proto_rawDescGZIP() []byte {
 }
 
 var file_tidegate_v1_traffic_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_tidegate_v1_traffic_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
+var file_tidegate_v1_traffic_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_tidegate_v1_traffic_proto_goTypes = []any{
 	(AttackState)(0),              // 0: tidegate.v1.AttackState
 	(IncidentKind)(0),             // 1: tidegate.v1.IncidentKind
@@ -4429,133 +4528,139 @@ var file_tidegate_v1_traffic_proto_goTypes = []any{
 	(*GetAttackResponse)(nil),     // 17: tidegate.v1.GetAttackResponse
 	(*AttackSummary)(nil),         // 18: tidegate.v1.AttackSummary
 	(*Incident)(nil),              // 19: tidegate.v1.Incident
-	(*IncidentEvent)(nil),         // 20: tidegate.v1.IncidentEvent
-	(*IncidentMark)(nil),          // 21: tidegate.v1.IncidentMark
-	(*Harm)(nil),                  // 22: tidegate.v1.Harm
-	(*SampledSources)(nil),        // 23: tidegate.v1.SampledSources
-	(*SampledSource)(nil),         // 24: tidegate.v1.SampledSource
-	(*ListIncidentsRequest)(nil),  // 25: tidegate.v1.ListIncidentsRequest
-	(*ListIncidentsResponse)(nil), // 26: tidegate.v1.ListIncidentsResponse
-	(*GetIncidentRequest)(nil),    // 27: tidegate.v1.GetIncidentRequest
-	(*GetIncidentResponse)(nil),   // 28: tidegate.v1.GetIncidentResponse
-	(*MarkIncidentRequest)(nil),   // 29: tidegate.v1.MarkIncidentRequest
-	(*MarkIncidentResponse)(nil),  // 30: tidegate.v1.MarkIncidentResponse
-	(*AttackAction)(nil),          // 31: tidegate.v1.AttackAction
-	(*Breakdown)(nil),             // 32: tidegate.v1.Breakdown
-	(*TrafficPart)(nil),           // 33: tidegate.v1.TrafficPart
-	(*timestamppb.Timestamp)(nil), // 34: google.protobuf.Timestamp
-	(*ReadInfo)(nil),              // 35: tidegate.v1.ReadInfo
-	(*Line)(nil),                  // 36: tidegate.v1.Line
-	(*Proposal)(nil),              // 37: tidegate.v1.Proposal
-	(*StartRequest)(nil),          // 38: tidegate.v1.StartRequest
-	(*durationpb.Duration)(nil),   // 39: google.protobuf.Duration
-	(*Delivery)(nil),              // 40: tidegate.v1.Delivery
-	(*CongestedCircuit)(nil),      // 41: tidegate.v1.CongestedCircuit
-	(PageHold)(0),                 // 42: tidegate.v1.PageHold
+	(*HarmPeriod)(nil),            // 20: tidegate.v1.HarmPeriod
+	(*IncidentEvent)(nil),         // 21: tidegate.v1.IncidentEvent
+	(*IncidentMark)(nil),          // 22: tidegate.v1.IncidentMark
+	(*Harm)(nil),                  // 23: tidegate.v1.Harm
+	(*SampledSources)(nil),        // 24: tidegate.v1.SampledSources
+	(*SampledSource)(nil),         // 25: tidegate.v1.SampledSource
+	(*ListIncidentsRequest)(nil),  // 26: tidegate.v1.ListIncidentsRequest
+	(*ListIncidentsResponse)(nil), // 27: tidegate.v1.ListIncidentsResponse
+	(*GetIncidentRequest)(nil),    // 28: tidegate.v1.GetIncidentRequest
+	(*GetIncidentResponse)(nil),   // 29: tidegate.v1.GetIncidentResponse
+	(*MarkIncidentRequest)(nil),   // 30: tidegate.v1.MarkIncidentRequest
+	(*MarkIncidentResponse)(nil),  // 31: tidegate.v1.MarkIncidentResponse
+	(*AttackAction)(nil),          // 32: tidegate.v1.AttackAction
+	(*Breakdown)(nil),             // 33: tidegate.v1.Breakdown
+	(*TrafficPart)(nil),           // 34: tidegate.v1.TrafficPart
+	(*timestamppb.Timestamp)(nil), // 35: google.protobuf.Timestamp
+	(*ReadInfo)(nil),              // 36: tidegate.v1.ReadInfo
+	(*Line)(nil),                  // 37: tidegate.v1.Line
+	(*Proposal)(nil),              // 38: tidegate.v1.Proposal
+	(*StartRequest)(nil),          // 39: tidegate.v1.StartRequest
+	(*durationpb.Duration)(nil),   // 40: google.protobuf.Duration
+	(*Delivery)(nil),              // 41: tidegate.v1.Delivery
+	(*CongestedCircuit)(nil),      // 42: tidegate.v1.CongestedCircuit
+	(PageHold)(0),                 // 43: tidegate.v1.PageHold
 }
 var file_tidegate_v1_traffic_proto_depIdxs = []int32{
-	34, // 0: tidegate.v1.ListAttacksRequest.since:type_name -> google.protobuf.Timestamp
-	34, // 1: tidegate.v1.ListAttacksRequest.until:type_name -> google.protobuf.Timestamp
+	35, // 0: tidegate.v1.ListAttacksRequest.since:type_name -> google.protobuf.Timestamp
+	35, // 1: tidegate.v1.ListAttacksRequest.until:type_name -> google.protobuf.Timestamp
 	8,  // 2: tidegate.v1.ListAttacksResponse.attacks:type_name -> tidegate.v1.Attack
-	34, // 3: tidegate.v1.ListAttacksResponse.as_of:type_name -> google.protobuf.Timestamp
-	35, // 4: tidegate.v1.ListAttacksResponse.read:type_name -> tidegate.v1.ReadInfo
+	35, // 3: tidegate.v1.ListAttacksResponse.as_of:type_name -> google.protobuf.Timestamp
+	36, // 4: tidegate.v1.ListAttacksResponse.read:type_name -> tidegate.v1.ReadInfo
 	6,  // 5: tidegate.v1.ListAttacksResponse.unreported:type_name -> tidegate.v1.MitigationEffect
 	18, // 6: tidegate.v1.ListAttacksResponse.recorded:type_name -> tidegate.v1.AttackSummary
-	22, // 7: tidegate.v1.ListAttacksResponse.harmed:type_name -> tidegate.v1.Harm
+	23, // 7: tidegate.v1.ListAttacksResponse.harmed:type_name -> tidegate.v1.Harm
 	19, // 8: tidegate.v1.ListAttacksResponse.incidents:type_name -> tidegate.v1.Incident
 	19, // 9: tidegate.v1.ListAttacksResponse.circuits:type_name -> tidegate.v1.Incident
 	7,  // 10: tidegate.v1.MitigationEffect.effect:type_name -> tidegate.v1.Effect
-	34, // 11: tidegate.v1.Effect.as_of:type_name -> google.protobuf.Timestamp
-	36, // 12: tidegate.v1.Effect.line:type_name -> tidegate.v1.Line
-	34, // 13: tidegate.v1.Effect.quiet_since:type_name -> google.protobuf.Timestamp
-	34, // 14: tidegate.v1.Attack.first_reported:type_name -> google.protobuf.Timestamp
-	34, // 15: tidegate.v1.Attack.last_reported:type_name -> google.protobuf.Timestamp
+	35, // 11: tidegate.v1.Effect.as_of:type_name -> google.protobuf.Timestamp
+	37, // 12: tidegate.v1.Effect.line:type_name -> tidegate.v1.Line
+	35, // 13: tidegate.v1.Effect.quiet_since:type_name -> google.protobuf.Timestamp
+	35, // 14: tidegate.v1.Attack.first_reported:type_name -> google.protobuf.Timestamp
+	35, // 15: tidegate.v1.Attack.last_reported:type_name -> google.protobuf.Timestamp
 	0,  // 16: tidegate.v1.Attack.state:type_name -> tidegate.v1.AttackState
 	7,  // 17: tidegate.v1.Attack.effect:type_name -> tidegate.v1.Effect
-	37, // 18: tidegate.v1.Attack.proposal:type_name -> tidegate.v1.Proposal
-	38, // 19: tidegate.v1.Attack.prepared:type_name -> tidegate.v1.StartRequest
+	38, // 18: tidegate.v1.Attack.proposal:type_name -> tidegate.v1.Proposal
+	39, // 19: tidegate.v1.Attack.prepared:type_name -> tidegate.v1.StartRequest
 	11, // 20: tidegate.v1.Attack.signature_effect:type_name -> tidegate.v1.SignatureEffect
 	9,  // 21: tidegate.v1.Attack.assessment:type_name -> tidegate.v1.Assessment
-	36, // 22: tidegate.v1.Assessment.line:type_name -> tidegate.v1.Line
+	37, // 22: tidegate.v1.Assessment.line:type_name -> tidegate.v1.Line
 	13, // 23: tidegate.v1.Series.chart:type_name -> tidegate.v1.GetTrafficResponse
-	39, // 24: tidegate.v1.GetTrafficRequest.last:type_name -> google.protobuf.Duration
-	34, // 25: tidegate.v1.GetTrafficResponse.start:type_name -> google.protobuf.Timestamp
-	39, // 26: tidegate.v1.GetTrafficResponse.step:type_name -> google.protobuf.Duration
+	40, // 24: tidegate.v1.GetTrafficRequest.last:type_name -> google.protobuf.Duration
+	35, // 25: tidegate.v1.GetTrafficResponse.start:type_name -> google.protobuf.Timestamp
+	40, // 26: tidegate.v1.GetTrafficResponse.step:type_name -> google.protobuf.Duration
 	15, // 27: tidegate.v1.GetTrafficResponse.points:type_name -> tidegate.v1.TrafficPoint
 	7,  // 28: tidegate.v1.GetTrafficResponse.effect:type_name -> tidegate.v1.Effect
 	14, // 29: tidegate.v1.GetTrafficResponse.summary:type_name -> tidegate.v1.TrafficSummary
-	34, // 30: tidegate.v1.TrafficSummary.peak_at:type_name -> google.protobuf.Timestamp
-	39, // 31: tidegate.v1.TrafficSummary.leaked:type_name -> google.protobuf.Duration
-	39, // 32: tidegate.v1.TrafficSummary.harmed:type_name -> google.protobuf.Duration
-	34, // 33: tidegate.v1.GetAttackRequest.at:type_name -> google.protobuf.Timestamp
+	35, // 30: tidegate.v1.TrafficSummary.peak_at:type_name -> google.protobuf.Timestamp
+	40, // 31: tidegate.v1.TrafficSummary.leaked:type_name -> google.protobuf.Duration
+	40, // 32: tidegate.v1.TrafficSummary.harmed:type_name -> google.protobuf.Duration
+	35, // 33: tidegate.v1.GetAttackRequest.at:type_name -> google.protobuf.Timestamp
 	18, // 34: tidegate.v1.GetAttackResponse.summary:type_name -> tidegate.v1.AttackSummary
-	34, // 35: tidegate.v1.GetAttackResponse.earlier:type_name -> google.protobuf.Timestamp
-	35, // 36: tidegate.v1.GetAttackResponse.read:type_name -> tidegate.v1.ReadInfo
+	35, // 35: tidegate.v1.GetAttackResponse.earlier:type_name -> google.protobuf.Timestamp
+	36, // 36: tidegate.v1.GetAttackResponse.read:type_name -> tidegate.v1.ReadInfo
 	19, // 37: tidegate.v1.GetAttackResponse.incident:type_name -> tidegate.v1.Incident
 	8,  // 38: tidegate.v1.AttackSummary.attack:type_name -> tidegate.v1.Attack
-	34, // 39: tidegate.v1.AttackSummary.ended:type_name -> google.protobuf.Timestamp
+	35, // 39: tidegate.v1.AttackSummary.ended:type_name -> google.protobuf.Timestamp
 	13, // 40: tidegate.v1.AttackSummary.traffic:type_name -> tidegate.v1.GetTrafficResponse
-	31, // 41: tidegate.v1.AttackSummary.actions:type_name -> tidegate.v1.AttackAction
-	34, // 42: tidegate.v1.AttackSummary.sampled:type_name -> google.protobuf.Timestamp
-	32, // 43: tidegate.v1.AttackSummary.composition:type_name -> tidegate.v1.Breakdown
-	40, // 44: tidegate.v1.AttackSummary.services:type_name -> tidegate.v1.Delivery
+	32, // 41: tidegate.v1.AttackSummary.actions:type_name -> tidegate.v1.AttackAction
+	35, // 42: tidegate.v1.AttackSummary.sampled:type_name -> google.protobuf.Timestamp
+	33, // 43: tidegate.v1.AttackSummary.composition:type_name -> tidegate.v1.Breakdown
+	41, // 44: tidegate.v1.AttackSummary.services:type_name -> tidegate.v1.Delivery
 	1,  // 45: tidegate.v1.Incident.kind:type_name -> tidegate.v1.IncidentKind
-	34, // 46: tidegate.v1.Incident.began:type_name -> google.protobuf.Timestamp
-	34, // 47: tidegate.v1.Incident.ended:type_name -> google.protobuf.Timestamp
+	35, // 46: tidegate.v1.Incident.began:type_name -> google.protobuf.Timestamp
+	35, // 47: tidegate.v1.Incident.ended:type_name -> google.protobuf.Timestamp
 	0,  // 48: tidegate.v1.Incident.state:type_name -> tidegate.v1.AttackState
 	2,  // 49: tidegate.v1.Incident.need:type_name -> tidegate.v1.IncidentNeed
-	34, // 50: tidegate.v1.Incident.mitigated:type_name -> google.protobuf.Timestamp
-	22, // 51: tidegate.v1.Incident.harm:type_name -> tidegate.v1.Harm
-	21, // 52: tidegate.v1.Incident.mark:type_name -> tidegate.v1.IncidentMark
-	39, // 53: tidegate.v1.Incident.followed:type_name -> google.protobuf.Duration
+	35, // 50: tidegate.v1.Incident.mitigated:type_name -> google.protobuf.Timestamp
+	23, // 51: tidegate.v1.Incident.harm:type_name -> tidegate.v1.Harm
+	22, // 52: tidegate.v1.Incident.mark:type_name -> tidegate.v1.IncidentMark
+	40, // 53: tidegate.v1.Incident.followed:type_name -> google.protobuf.Duration
 	9,  // 54: tidegate.v1.Incident.assessment:type_name -> tidegate.v1.Assessment
-	34, // 55: tidegate.v1.Incident.quiet_since:type_name -> google.protobuf.Timestamp
+	35, // 55: tidegate.v1.Incident.quiet_since:type_name -> google.protobuf.Timestamp
 	2,  // 56: tidegate.v1.Incident.paged_for:type_name -> tidegate.v1.IncidentNeed
-	39, // 57: tidegate.v1.Incident.harmed_for:type_name -> google.protobuf.Duration
-	39, // 58: tidegate.v1.Incident.unknown_for:type_name -> google.protobuf.Duration
-	34, // 59: tidegate.v1.Incident.back:type_name -> google.protobuf.Timestamp
-	34, // 60: tidegate.v1.Incident.undelivered_until:type_name -> google.protobuf.Timestamp
-	34, // 61: tidegate.v1.Incident.first_reported:type_name -> google.protobuf.Timestamp
-	41, // 62: tidegate.v1.Incident.circuit:type_name -> tidegate.v1.CongestedCircuit
-	42, // 63: tidegate.v1.Incident.page_hold:type_name -> tidegate.v1.PageHold
-	20, // 64: tidegate.v1.Incident.timeline:type_name -> tidegate.v1.IncidentEvent
-	13, // 65: tidegate.v1.Incident.traffic:type_name -> tidegate.v1.GetTrafficResponse
-	18, // 66: tidegate.v1.Incident.attacks:type_name -> tidegate.v1.AttackSummary
-	23, // 67: tidegate.v1.Incident.sources:type_name -> tidegate.v1.SampledSources
-	10, // 68: tidegate.v1.Incident.series:type_name -> tidegate.v1.Series
-	34, // 69: tidegate.v1.IncidentEvent.at:type_name -> google.protobuf.Timestamp
-	34, // 70: tidegate.v1.IncidentMark.at:type_name -> google.protobuf.Timestamp
-	3,  // 71: tidegate.v1.Harm.cause:type_name -> tidegate.v1.HarmCause
-	34, // 72: tidegate.v1.Harm.since:type_name -> google.protobuf.Timestamp
-	24, // 73: tidegate.v1.SampledSources.sources:type_name -> tidegate.v1.SampledSource
-	34, // 74: tidegate.v1.SampledSource.first_seen:type_name -> google.protobuf.Timestamp
-	34, // 75: tidegate.v1.SampledSource.last_seen:type_name -> google.protobuf.Timestamp
-	34, // 76: tidegate.v1.ListIncidentsRequest.since:type_name -> google.protobuf.Timestamp
-	34, // 77: tidegate.v1.ListIncidentsRequest.until:type_name -> google.protobuf.Timestamp
-	19, // 78: tidegate.v1.ListIncidentsResponse.incidents:type_name -> tidegate.v1.Incident
-	35, // 79: tidegate.v1.ListIncidentsResponse.read:type_name -> tidegate.v1.ReadInfo
-	19, // 80: tidegate.v1.GetIncidentResponse.incident:type_name -> tidegate.v1.Incident
-	35, // 81: tidegate.v1.GetIncidentResponse.read:type_name -> tidegate.v1.ReadInfo
-	19, // 82: tidegate.v1.MarkIncidentResponse.incident:type_name -> tidegate.v1.Incident
-	34, // 83: tidegate.v1.AttackAction.at:type_name -> google.protobuf.Timestamp
-	33, // 84: tidegate.v1.Breakdown.parts:type_name -> tidegate.v1.TrafficPart
-	4,  // 85: tidegate.v1.TrafficService.ListAttacks:input_type -> tidegate.v1.ListAttacksRequest
-	16, // 86: tidegate.v1.TrafficService.GetAttack:input_type -> tidegate.v1.GetAttackRequest
-	12, // 87: tidegate.v1.TrafficService.GetTraffic:input_type -> tidegate.v1.GetTrafficRequest
-	25, // 88: tidegate.v1.IncidentService.ListIncidents:input_type -> tidegate.v1.ListIncidentsRequest
-	27, // 89: tidegate.v1.IncidentService.GetIncident:input_type -> tidegate.v1.GetIncidentRequest
-	29, // 90: tidegate.v1.IncidentService.MarkIncident:input_type -> tidegate.v1.MarkIncidentRequest
-	5,  // 91: tidegate.v1.TrafficService.ListAttacks:output_type -> tidegate.v1.ListAttacksResponse
-	17, // 92: tidegate.v1.TrafficService.GetAttack:output_type -> tidegate.v1.GetAttackResponse
-	13, // 93: tidegate.v1.TrafficService.GetTraffic:output_type -> tidegate.v1.GetTrafficResponse
-	26, // 94: tidegate.v1.IncidentService.ListIncidents:output_type -> tidegate.v1.ListIncidentsResponse
-	28, // 95: tidegate.v1.IncidentService.GetIncident:output_type -> tidegate.v1.GetIncidentResponse
-	30, // 96: tidegate.v1.IncidentService.MarkIncident:output_type -> tidegate.v1.MarkIncidentResponse
-	91, // [91:97] is the sub-list for method output_type
-	85, // [85:91] is the sub-list for method input_type
-	85, // [85:85] is the sub-list for extension type_name
-	85, // [85:85] is the sub-list for extension extendee
-	0,  // [0:85] is the sub-list for field type_name
+	40, // 57: tidegate.v1.Incident.harmed_for:type_name -> google.protobuf.Duration
+	40, // 58: tidegate.v1.Incident.unknown_for:type_name -> google.protobuf.Duration
+	35, // 59: tidegate.v1.Incident.back:type_name -> google.protobuf.Timestamp
+	35, // 60: tidegate.v1.Incident.undelivered_until:type_name -> google.protobuf.Timestamp
+	35, // 61: tidegate.v1.Incident.first_reported:type_name -> google.protobuf.Timestamp
+	42, // 62: tidegate.v1.Incident.circuit:type_name -> tidegate.v1.CongestedCircuit
+	43, // 63: tidegate.v1.Incident.page_hold:type_name -> tidegate.v1.PageHold
+	20, // 64: tidegate.v1.Incident.harm_periods:type_name -> tidegate.v1.HarmPeriod
+	21, // 65: tidegate.v1.Incident.timeline:type_name -> tidegate.v1.IncidentEvent
+	13, // 66: tidegate.v1.Incident.traffic:type_name -> tidegate.v1.GetTrafficResponse
+	18, // 67: tidegate.v1.Incident.attacks:type_name -> tidegate.v1.AttackSummary
+	24, // 68: tidegate.v1.Incident.sources:type_name -> tidegate.v1.SampledSources
+	10, // 69: tidegate.v1.Incident.series:type_name -> tidegate.v1.Series
+	35, // 70: tidegate.v1.HarmPeriod.from:type_name -> google.protobuf.Timestamp
+	35, // 71: tidegate.v1.HarmPeriod.until:type_name -> google.protobuf.Timestamp
+	40, // 72: tidegate.v1.HarmPeriod.harmed_for:type_name -> google.protobuf.Duration
+	40, // 73: tidegate.v1.HarmPeriod.unknown_for:type_name -> google.protobuf.Duration
+	35, // 74: tidegate.v1.IncidentEvent.at:type_name -> google.protobuf.Timestamp
+	35, // 75: tidegate.v1.IncidentMark.at:type_name -> google.protobuf.Timestamp
+	3,  // 76: tidegate.v1.Harm.cause:type_name -> tidegate.v1.HarmCause
+	35, // 77: tidegate.v1.Harm.since:type_name -> google.protobuf.Timestamp
+	25, // 78: tidegate.v1.SampledSources.sources:type_name -> tidegate.v1.SampledSource
+	35, // 79: tidegate.v1.SampledSource.first_seen:type_name -> google.protobuf.Timestamp
+	35, // 80: tidegate.v1.SampledSource.last_seen:type_name -> google.protobuf.Timestamp
+	35, // 81: tidegate.v1.ListIncidentsRequest.since:type_name -> google.protobuf.Timestamp
+	35, // 82: tidegate.v1.ListIncidentsRequest.until:type_name -> google.protobuf.Timestamp
+	19, // 83: tidegate.v1.ListIncidentsResponse.incidents:type_name -> tidegate.v1.Incident
+	36, // 84: tidegate.v1.ListIncidentsResponse.read:type_name -> tidegate.v1.ReadInfo
+	19, // 85: tidegate.v1.GetIncidentResponse.incident:type_name -> tidegate.v1.Incident
+	36, // 86: tidegate.v1.GetIncidentResponse.read:type_name -> tidegate.v1.ReadInfo
+	19, // 87: tidegate.v1.MarkIncidentResponse.incident:type_name -> tidegate.v1.Incident
+	35, // 88: tidegate.v1.AttackAction.at:type_name -> google.protobuf.Timestamp
+	34, // 89: tidegate.v1.Breakdown.parts:type_name -> tidegate.v1.TrafficPart
+	4,  // 90: tidegate.v1.TrafficService.ListAttacks:input_type -> tidegate.v1.ListAttacksRequest
+	16, // 91: tidegate.v1.TrafficService.GetAttack:input_type -> tidegate.v1.GetAttackRequest
+	12, // 92: tidegate.v1.TrafficService.GetTraffic:input_type -> tidegate.v1.GetTrafficRequest
+	26, // 93: tidegate.v1.IncidentService.ListIncidents:input_type -> tidegate.v1.ListIncidentsRequest
+	28, // 94: tidegate.v1.IncidentService.GetIncident:input_type -> tidegate.v1.GetIncidentRequest
+	30, // 95: tidegate.v1.IncidentService.MarkIncident:input_type -> tidegate.v1.MarkIncidentRequest
+	5,  // 96: tidegate.v1.TrafficService.ListAttacks:output_type -> tidegate.v1.ListAttacksResponse
+	17, // 97: tidegate.v1.TrafficService.GetAttack:output_type -> tidegate.v1.GetAttackResponse
+	13, // 98: tidegate.v1.TrafficService.GetTraffic:output_type -> tidegate.v1.GetTrafficResponse
+	27, // 99: tidegate.v1.IncidentService.ListIncidents:output_type -> tidegate.v1.ListIncidentsResponse
+	29, // 100: tidegate.v1.IncidentService.GetIncident:output_type -> tidegate.v1.GetIncidentResponse
+	31, // 101: tidegate.v1.IncidentService.MarkIncident:output_type -> tidegate.v1.MarkIncidentResponse
+	96, // [96:102] is the sub-list for method output_type
+	90, // [90:96] is the sub-list for method input_type
+	90, // [90:90] is the sub-list for extension type_name
+	90, // [90:90] is the sub-list for extension extendee
+	0,  // [0:90] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_traffic_proto_init() }
@@ -4573,14 +4678,14 @@ func file_tidegate_v1_traffic_proto_init() {
 	file_tidegate_v1_traffic_proto_msgTypes[10].OneofWrappers = []any{}
 	file_tidegate_v1_traffic_proto_msgTypes[11].OneofWrappers = []any{}
 	file_tidegate_v1_traffic_proto_msgTypes[14].OneofWrappers = []any{}
-	file_tidegate_v1_traffic_proto_msgTypes[29].OneofWrappers = []any{}
+	file_tidegate_v1_traffic_proto_msgTypes[30].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidegate_v1_traffic_proto_rawDesc), len(file_tidegate_v1_traffic_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   30,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   2,
 		},
