@@ -1,4 +1,4 @@
-# One node and its collector from the release image. docs/guide/install.md#run-in-containers explains the steps.
+# One node, its speaker and its collector from the release image. docs/guide/install.md#run-in-containers explains the steps.
 # The file .env beside this one sets ADDRESS (this machine's IPv4 address) and EXPORTERS (the routers, separated by commas).
 
 x-image: &image
@@ -22,9 +22,17 @@ x-daemon: &daemon
   tmpfs: [/etc/tidegate/pki, /etc/tidegate/admin]
 
 services:
+  # The speaker has its own container, so that it keeps the rules on the routers while the node restarts.
+  speaker:
+    <<: *daemon
+    command: [speaker, run, --config, /etc/tidegate/node.yaml]
+    # SIGTERM would withdraw the rules at every upgrade. Routers with graceful restart keep those of a killed speaker for a minute.
+    stop_signal: SIGKILL
+
   node:
     <<: *daemon
-    command: [serve, --config, /etc/tidegate/node.yaml]
+    depends_on: [speaker]
+    command: [serve, --config, /etc/tidegate/node.yaml, --external-speaker]
 
   collector:
     <<: *daemon
