@@ -56,6 +56,7 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/certwatch"
 	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/internal/monitor/counters"
+	"github.com/tidegate/tidegate/internal/monitor/members"
 	"github.com/tidegate/tidegate/internal/notify/mail"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
@@ -197,6 +198,11 @@ type Deps struct {
 	Scheduler *analyzer.Scheduler
 	// Collectors tracks the states of flow collectors. If it is nil, New creates a registry.
 	Collectors *collectorhealth.Registry
+	// ReceiveTunnel takes the connections that collectors offer for queries. It is nil if the node
+	// queries no collector.
+	ReceiveTunnel TunnelReceiver
+	// Members tracks the responses and clocks of the other nodes. If it is nil, New creates a tracker.
+	Members *members.Tracker
 	// Probes measures loss and delay on customers' access lines with echo requests. If it is nil,
 	// probing is disabled.
 	Probes *probes.Prober
@@ -312,6 +318,7 @@ func New(cfg Config, deps Deps) (*Server, error) {
 	if deps.Collectors == nil {
 		deps.Collectors = collectorhealth.New(deps.Now)
 	}
+	deps.Members = cmp.Or(deps.Members, &members.Tracker{})
 	if deps.Probes == nil {
 		deps.Probes = probes.New(probes.Deps{Now: deps.Now})
 	}

@@ -60,9 +60,9 @@ func (s *Server) Unreached(ctx context.Context, st *policy.State, ms []*record.M
 }
 
 // findRoutersLackingRules returns, per mitigation, the routers that lack any of its rules. It
-// checks only the first incident.MaxVictims mitigations in ms. If no router at all has an
-// established session, it also lists the routers under the key incident.AnyMitigation. Upstream
-// sessions are ignored for that purpose.
+// checks only the first incident.MaxVictims mitigations in ms. It lists the routers without an
+// established session under the key incident.NoSession and, if no router has one, also under
+// incident.AnyMitigation. Upstream sessions are ignored for the latter.
 func (s *Server) findRoutersLackingRules(ctx context.Context, st *policy.State, ms []*record.Mitigation) incident.Lacking {
 	out := incident.Lacking{}
 	routers := slices.Collect(st.Routers())
@@ -79,16 +79,22 @@ func (s *Server) findRoutersLackingRules(ctx context.Context, st *policy.State, 
 		}
 	}
 	established := func(p *pb.Peer) bool { return p.GetState() == "established" }
+	anyEstablished := false
 	for _, router := range routers {
 		sessions := peers.ByRouter[router.Name]
 		switch {
-		case router.Carries == wanted.Upstream || len(sessions) == 0:
+		case len(sessions) == 0:
 		case slices.ContainsFunc(sessions, established):
-			delete(out, incident.AnyMitigation)
-			return out
+			anyEstablished = anyEstablished || router.Carries != wanted.Upstream
 		default:
-			out.Add(incident.AnyMitigation, router.Name, time.Time{})
+			out.Add(incident.NoSession, router.Name, time.Time{})
+			if router.Carries != wanted.Upstream {
+				out.Add(incident.AnyMitigation, router.Name, time.Time{})
+			}
 		}
+	}
+	if anyEstablished {
+		delete(out, incident.AnyMitigation)
 	}
 	return out
 }

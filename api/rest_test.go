@@ -191,6 +191,9 @@ func TestRESTEnforcesSameRolesAsGRPC(t *testing.T) {
 			continue
 		}
 		for _, m := range s.Methods {
+			if "/"+service+"/"+m.Name == pb.DetectionService_OfferQueries_FullMethodName {
+				continue // It carries a private protocol between collectors and nodes.
+			}
 			want = append(want, "/"+service+"/"+m.Name)
 			streams["/"+service+"/"+m.Name] = m.IsServerStream
 		}

@@ -109,6 +109,7 @@ var rolesByMethod = map[string]string{
 	"/tidegate.v1.MemberService/SyncCollectors":                      "m.......",
 	"/tidegate.v1.HistoryService/SyncHistory":                        "m.......",
 	"/tidegate.v1.DetectionService/GetDetection":                     ".aov.p..",
+	"/tidegate.v1.DetectionService/OfferQueries":                     "....d...",
 	"/tidegate.v1.DetectionService/ReportCollector":                  "....d...",
 	"/tidegate.v1.DetectionService/ForgetCollector":                  ".ao.....",
 	"/tidegate.v1.ProbeService/PollProbes":                           "....d...",

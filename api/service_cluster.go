@@ -56,6 +56,7 @@ func (s *clusterService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.S
 		out.Advice = rollout.Advice(st, s.deps.Collectors.Detectors())
 	}
 	out.Advice = append(out.Advice, rollout.OutdatedDefaults(st)...)
+	out.Advice = append(out.Advice, s.clockAdvice()...)
 	if s.deps.History.Failing() {
 		node := s.ctrl.Status().NodeID
 		text := fmt.Sprintf("Node %s cannot write its incident history. Check its disk and its log.", node)

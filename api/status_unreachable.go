@@ -2,11 +2,15 @@ package api
 
 import (
 	"context"
+	"fmt"
+	"strings"
 	"sync"
 	"time"
 
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidegate/tidegate/api/internal/delivery"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -25,7 +29,13 @@ func (s *Server) runMemberProbes(ctx context.Context) {
 		case <-t.C:
 		}
 		var all sync.WaitGroup
-		for _, m := range s.otherMembers() {
+		others := s.otherMembers()
+		var ids []string
+		for _, m := range others {
+			ids = append(ids, m.ID)
+		}
+		s.deps.Members.SetMembers(ids)
+		for _, m := range others {
 			all.Go(func() { s.probeMember(ctx, m) })
 		}
 		all.Wait()
@@ -50,30 +60,36 @@ func (s *Server) otherMembers() []controller.Member {
 }
 
 // probeMember calls the health service of m. If m responds, it records the contact and compares the
-// state digests of both nodes.
+// clocks and the state digests of both nodes.
 func (s *Server) probeMember(ctx context.Context, m controller.Member) {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.StatusTimeout)
 	defer cancel()
 	conn, err := s.dialMember(m)
-	if err != nil {
-		return // A status query reports this error to the user.
+	if err == nil {
+		_, err = healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{})
 	}
-	if _, err = healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{}); err != nil {
+	if err != nil {
+		s.deps.Members.RecordFailure(m.ID, delivery.DescribeCallFailure(ctx, err), s.deps.Now())
 		return
 	}
+	s.deps.Members.RecordResponse(m.ID)
 	s.lastContact.RecordResponse(m.ID, s.deps.Now())
 	s.compareCheckpoints(ctx, pb.NewMemberServiceClient(conn), m.ID)
 }
 
 // compareCheckpoints fetches another node's state digests, and passes them to the controller for
-// comparison with this node's.
+// comparison with this node's. It also records the time that the node tells.
 func (s *Server) compareCheckpoints(ctx context.Context, c pb.MemberServiceClient, node string) {
-	if len(s.ctrl.Checkpoints()) == 0 {
-		return
-	}
+	sent := s.deps.Now()
 	resp, err := c.Checkpoints(ctx, &pb.CheckpointsRequest{})
 	if err != nil {
 		return // The node is down or too old to support the call. The next probe tries again.
+	}
+	if resp.GetNow() != nil {
+		s.deps.Members.RecordTime(node, resp.GetNow().AsTime(), sent, s.deps.Now())
+	}
+	if len(s.ctrl.Checkpoints()) == 0 {
+		return
 	}
 	var theirs []controller.Checkpoint
 	for _, p := range resp.GetCheckpoints() {
@@ -84,9 +100,19 @@ func (s *Server) compareCheckpoints(ctx context.Context, c pb.MemberServiceClien
 	s.ctrl.HeardCheckpoints(node, theirs)
 }
 
-// Checkpoints returns the digests of this node's state at its latest checkpoints.
+// clockAdvice returns the advice to correct the clocks if another node's differs from this node's.
+func (s *Server) clockAdvice() []*pb.Advice {
+	differences := s.deps.Members.ClockDifferences()
+	if len(differences) == 0 {
+		return nil
+	}
+	text := fmt.Sprintf("Clocks differ. Compared with node %s, %s. Check NTP on these machines.", s.ctrl.Status().NodeID, strings.Join(differences, ", and "))
+	return []*pb.Advice{{Kind: "clocks_differ", Text: text}}
+}
+
+// Checkpoints returns the digests of this node's state at its latest checkpoints, and its time.
 func (s *memberService) Checkpoints(context.Context, *pb.CheckpointsRequest) (*pb.CheckpointsResponse, error) {
-	out := &pb.CheckpointsResponse{}
+	out := &pb.CheckpointsResponse{Now: timestamppb.New(s.deps.Now())}
 	for _, p := range s.ctrl.Checkpoints() {
 		out.Checkpoints = append(out.Checkpoints, &pb.Checkpoint{Index: uint64(p.Index), Digest: p.Digest[:]})
 	}

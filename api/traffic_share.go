@@ -127,7 +127,11 @@ func (sh *trafficSharer) startDeliveryCheck(ctx context.Context) {
 	})
 }
 
-func nextStepBoundary(now time.Time) time.Time { return now.Truncate(incident.Step).Add(incident.Step) }
+// nextStepBoundary returns the end of the current step. The result keeps the monotonic reading of
+// now, so that a step of the wall clock does not prolong the wait for it.
+func nextStepBoundary(now time.Time) time.Time {
+	return now.Add(incident.Step - now.Sub(now.Truncate(incident.Step)))
+}
 
 // sendUpdate sends the latest changes of the traffic data to all other members in the background.
 // If stepEnded is true, it instead completes the aggregation interval and sends the full data.
@@ -210,6 +214,11 @@ func (sh *trafficSharer) sumRouterCounts(st *policy.State) map[record.Mitigation
 // ShareTraffic applies a traffic update from the leader, and returns the counters of the routers
 // that report to this node.
 func (s *memberService) ShareTraffic(stream grpc.ClientStreamingServer[pb.ShareTrafficRequest, pb.ShareTrafficResponse]) error {
+	from, err := authenticatedCaller(stream.Context())
+	if err != nil {
+		return err
+	}
+	leaderAhead := s.deps.Members.ClockOffset(from.Name)
 	var update incident.Update
 	for {
 		req, err := stream.Recv()
@@ -224,13 +233,10 @@ func (s *memberService) ShareTraffic(stream grpc.ClientStreamingServer[pb.ShareT
 			v.Add("at", "it is missing", "specify the time of the update")
 			return v.Err()
 		}
+		replication.ShiftTimes(req, -leaderAhead)
 		if err := replication.Decode(&update, req); err != nil {
 			return err
 		}
-	}
-	from, err := authenticatedCaller(stream.Context())
-	if err != nil {
-		return err
 	}
 	st := s.ctrl.State()
 	// Ignore an update from a former leader that has not noticed its replacement yet.

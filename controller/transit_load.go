@@ -166,3 +166,10 @@ func (x *linkLoads) withOutboundFlowCheck(e policy.Entry) policy.Entry {
 	}
 	return e
 }
+
+// LogTime returns this node's estimate of the current log time, on which the times in the State
+// are measured. Steps of the wall clock do not affect it. The result known is false until the node
+// has been in sync with a leader.
+func (c *Controller) LogTime() (now time.Time, known bool) {
+	return c.logTime(), c.tracker.lastSync().caughtUp()
+}

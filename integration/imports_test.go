@@ -126,7 +126,7 @@ var layers = []layer{
 		"api/auth", "api/client", "api/internal/convert", "api/offline", "bgp/flowspec", "bgp/wanted", "controller",
 		"internal/monitor/certwatch", "internal/config/manifest", "internal/traffic/signature", "internal/flow", "internal/lib/format",
 		"internal/detect/rollout", "internal/monitor/canary", "internal/monitor/counters", "internal/monitor/linkusage", "internal/monitor/collectorhealth", "internal/incident/...", "internal/monitor/upstream", "internal/traffic/impact",
-		"internal/line/probes",
+		"internal/line/probes", "internal/monitor/members",
 		"internal/notify/mail", "policy", "policy/decide", "policy/attack", "policy/inventory", "policy/links", "policy/reason",
 		"policy/space", "proto/tidegate/v1",
 	}},
@@ -149,7 +149,7 @@ var layers = []layer{
 			"internal/monitor/certwatch", "internal/config/strict", "internal/flow", "internal/flow/clickhouse", "internal/collector", "internal/flow/nfdump",
 			"internal/lib/format", "internal/monitor/linkusage", "internal/monitor/outbound", "internal/incident/...", "internal/monitor/upstream", "internal/notify", "internal/notify/mail",
 			"internal/monitor/counters", "internal/monitor/collectorhealth", "internal/monitor/bystander", "internal/monitor/scrubber", "internal/router/telemetry/...", "proto/tidegate/speaker/v1", "proto/tidegate/v1",
-			"internal/line/probes", "internal/incident/transit/sampler", "internal/detect/rollout",
+			"internal/line/probes", "internal/incident/transit/sampler", "internal/detect/rollout", "internal/monitor/members",
 		},
 	},
 	{path: "internal/cli/newnode", may: []string{"api/auth", "api/auth/pki", "bgp/flowspec", "internal/node"}},
@@ -249,7 +249,7 @@ var layers = []layer{
 		"policy/space",
 	}},
 	{path: "internal/detect/rollout", may: []string{"internal/monitor/collectorhealth", "policy", "policy/attack", "policy/decide", "policy/inventory", "policy/space", "proto/tidegate/v1"}},
-	{path: "internal/monitor/collectorhealth", may: []string{"internal/line/ports", "internal/router/telemetry/snmp", "policy/inventory", "internal/detect/shard", "policy", "proto/tidegate/v1"}},
+	{path: "internal/monitor/collectorhealth", may: []string{"internal/line/ports", "internal/router/telemetry/snmp", "policy/inventory", "internal/detect/shard", "policy", "policy/reason", "proto/tidegate/v1"}},
 	{path: "internal/line/probes", may: []string{"bgp/flowspec", "policy", "policy/attack", "policy/inventory", "proto/tidegate/v1"}},
 	{path: "internal/collector/heartbeat", may: []string{
 		"internal/detect", "internal/flow", "internal/collector", "internal/flow/decode", "internal/monitor/collectorhealth", "proto/tidegate/v1",
@@ -297,7 +297,7 @@ var layers = []layer{
 	}},
 	{path: "internal/notify", may: []string{
 		"internal/notify/mail", "policy/attack", "policy/decide", "proto/tidegate/v1",
-		"internal/display/manual", "internal/monitor/collectorhealth",
+		"internal/display/manual", "internal/monitor/collectorhealth", "internal/monitor/members", "bgp/wanted",
 		"controller", "internal/monitor/certwatch", "internal/lib/format", "internal/incident", "internal/lib/signing",
 		"policy", "policy/inventory", "policy/reason",
 	}},
@@ -317,6 +317,9 @@ var layers = []layer{
 	{path: "internal/lib/signing"},
 	{path: "internal/lib/atomicfile"},
 	{path: "internal/lib/sleep"},
+	{path: "internal/lib/skew"},
+	{path: "internal/lib/tunnel"},
+	{path: "internal/monitor/members"},
 	{path: "internal/router/telemetry", may: []string{"bgp/flowspec"}},
 	{path: "internal/router/telemetry/gnmi", may: []string{"bgp/flowspec", "internal/router/telemetry"}},
 	{path: "internal/router/telemetry/snmp", may: []string{"bgp/flowspec", "internal/flow", "internal/router/telemetry", "policy"}},
@@ -347,6 +350,7 @@ var layers = []layer{
 	{path: "integration/routers", may: []string{"internal/lab/netns", "bgp/flowspec", "bgp/config/setup", "bgp/wanted"}},
 	// The fake clock for the tests of all packages.
 	{path: "internal/testing/faketime"},
+	{path: "internal/testing/wallclock"},
 	// The generated tables of the manual, for the tests of all packages.
 	{path: "internal/testing/docstest"},
 	// The check of encoded field names, for the tests of all packages.
@@ -358,7 +362,7 @@ var layers = []layer{
 
 // helpers lists small packages that import at most bgp/flowspec. Every layer may import them,
 // except that a pure layer may import only the pure ones.
-var helpers = []string{"internal/display", "internal/config/spelling", "internal/lib/atomicfile", "internal/flow/topdst", "internal/flow/missingfields", "internal/lib/format", "internal/line/congestion", "internal/lib/sleep", "internal/config/userinput", "policy/ident"}
+var helpers = []string{"internal/display", "internal/config/spelling", "internal/lib/atomicfile", "internal/flow/topdst", "internal/flow/missingfields", "internal/lib/format", "internal/line/congestion", "internal/lib/sleep", "internal/lib/skew", "internal/lib/tunnel", "internal/config/userinput", "policy/ident"}
 
 // pureStandard lists the standard library packages that a pure package may import. It excludes I/O,
 // randomness, logging and anything that blocks. Package time is listed for durations, and the

@@ -94,6 +94,7 @@ func Table() Rights {
 
 		pb.DetectionService_GetDetection_FullMethodName:    readers,
 		pb.DetectionService_ReportCollector_FullMethodName: {Detector},
+		pb.DetectionService_OfferQueries_FullMethodName:    {Detector},
 		pb.DetectionService_ForgetCollector_FullMethodName: operators,
 		pb.ProbeService_PollProbes_FullMethodName:          {Detector},
 

@@ -32,3 +32,13 @@ func (c *Client) ReportCollector(ctx context.Context, req *pb.ReportCollectorReq
 	}
 	return nil, errors.Join(errs...)
 }
+
+// DetectionClients returns a client of the detection service for each of Config.Servers, keyed by
+// its address.
+func (c *Client) DetectionClients() map[string]pb.DetectionServiceClient {
+	clients := map[string]pb.DetectionServiceClient{}
+	for i, conn := range c.conns {
+		clients[c.servers[i]] = pb.NewDetectionServiceClient(conn)
+	}
+	return clients
+}

@@ -32,6 +32,9 @@ import (
 
 // Config specifies where a collector listens, which data it keeps, and its callbacks.
 type Config struct {
+	// ID is DETECTOR/NAME, under which the nodes know the collector's reports. It is empty for a
+	// collector that does not report.
+	ID     string
 	Listen []string       // UDP addresses, as host:port
 	From   []netip.Prefix // allowed senders; empty allows all
 	// Sampling holds sampling rates that override those reported by the exporters in each prefix.
@@ -298,6 +301,13 @@ func (c *Collector) resolveNames(exporterIndex uint16, number uint32) (name, por
 	return a.String(), c.laneOf(a).decoder.Interface(a, number)
 }
 
+// isHourly reports whether q asks for whole hours, which the hourly counters can answer.
+func isHourly(q *flow.SumQuery) bool {
+	wholePeriod := q.From.Equal(q.From.Truncate(time.Hour)) && q.To.Equal(q.To.Truncate(time.Hour))
+	wholeSteps := !slices.Contains(q.By, flow.Time) || q.Step%time.Hour == 0
+	return wholePeriod && wholeSteps
+}
+
 // Sum implements flow.Store.
 func (c *Collector) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, error) {
 	if err := q.Check(); err != nil {
@@ -314,9 +324,7 @@ func (c *Collector) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, 
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	wholePeriod := q.From.Equal(q.From.Truncate(time.Hour)) && q.To.Equal(q.To.Truncate(time.Hour))
-	wholeSteps := !slices.Contains(q.By, flow.Time) || q.Step%time.Hour == 0
-	hourly := wholePeriod && wholeSteps
+	hourly := isHourly(&q)
 	s, prefixes, shapeErr := shapeOf(&q)
 
 	c.mu.Lock()

@@ -96,9 +96,9 @@ func TestFeedIgnoresStaleAndUnlistedFlows(t *testing.T) {
 	}
 }
 
-// TestShardsLearnedFindsOwningCollector checks that Shards.Learned returns a target's baseline from
+// TestPoolLearnedFindsOwningCollector checks that Shards.Learned returns a target's baseline from
 // whichever of two collectors has it, and ErrNoFlows if neither does.
-func TestShardsLearnedFindsOwningCollector(t *testing.T) {
+func TestPoolLearnedFindsOwningCollector(t *testing.T) {
 	var urls []string
 	for _, own := range []netip.Addr{server, link} {
 		b := newTestCollector(t, t.TempDir(), noon)
@@ -118,21 +118,21 @@ func TestShardsLearnedFindsOwningCollector(t *testing.T) {
 		})
 		urls = append(urls, "http://"+s.Listener.Addr().String())
 	}
-	shards := NewShards(urls[0], urls, nil)
+	pool := NewPool(PoolConfig{URLs: urls})
 	for _, target := range []netip.Addr{server, link} {
-		got, err := shards.Learned(t.Context(), []netip.Prefix{netip.PrefixFrom(target, 32)})
+		got, err := pool.Learned(t.Context(), []netip.Prefix{netip.PrefixFrom(target, 32)})
 		if err != nil || got.Records[0].Destination != target {
 			t.Errorf("Learned(%s) = %v, %v; want a record for that target", target, got, err)
 		}
 	}
-	if _, err := shards.Learned(t.Context(), []netip.Prefix{netip.PrefixFrom(web, 32)}); !errors.Is(err, flow.ErrNoFlows) {
+	if _, err := pool.Learned(t.Context(), []netip.Prefix{netip.PrefixFrom(web, 32)}); !errors.Is(err, flow.ErrNoFlows) {
 		t.Errorf("Learned for a target without a baseline: error = %v, want %v", err, flow.ErrNoFlows)
 	}
 }
 
-// TestShardsFailOverFromDeadCollector checks that queries are answered by another collector if the
+// TestPoolFailsOverFromDeadCollector checks that queries are answered by another collector if the
 // preferred one refuses connections or hangs.
-func TestShardsFailOverFromDeadCollector(t *testing.T) {
+func TestPoolFailsOverFromDeadCollector(t *testing.T) {
 	b := newTestCollector(t, t.TempDir(), noon)
 	b.sendV5(100, sim.Flow{Source: web, Destination: server, Packets: 1, Bytes: 100})
 	b.advanceTo(noon.Add(time.Second))
@@ -147,25 +147,25 @@ func TestShardsFailOverFromDeadCollector(t *testing.T) {
 	q := flow.SampleQuery{From: noon, To: b.clock, Targets: []netip.Prefix{netip.PrefixFrom(server, 32)}, Limit: 10}
 
 	for _, dead := range []string{stopped.URL, hanging.URL} {
-		shards := NewShards(dead, []string{alive.URL}, nil)
-		if dead == hanging.URL { // the first query times out before Shards fails over
+		pool := NewPool(PoolConfig{URLs: []string{dead, alive.URL}})
+		if dead == hanging.URL { // the first query times out before the pool fails over
 			short, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-			_, err := shards.Sample(short, q)
+			_, err := pool.Sample(short, q)
 			cancel()
 			if !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("first Sample: error = %v, want %v", err, context.DeadlineExceeded)
 			}
 		}
-		if got, err := shards.Sample(t.Context(), q); err != nil || len(got.Records) != 1 {
+		if got, err := pool.Sample(t.Context(), q); err != nil || len(got.Records) != 1 {
 			t.Errorf("dead collector (hanging = %t): Sample() = %v, %v; want 1 record", dead == hanging.URL, got, err)
 		}
-		if got, err := shards.Sum(t.Context(), flow.SumQuery{From: noon, To: b.clock}); err != nil || got.Rows[0].Packets != 100 {
+		if got, err := pool.Sum(t.Context(), flow.SumQuery{From: noon, To: b.clock}); err != nil || got.Rows[0].Packets != 100 {
 			t.Errorf("dead collector (hanging = %t): Sum() = %v, %v; want 100 packets", dead == hanging.URL, got, err)
 		}
-		if _, err := shards.Learned(t.Context(), q.Targets); !errors.Is(err, flow.ErrNoFlows) {
+		if _, err := pool.Learned(t.Context(), q.Targets); !errors.Is(err, flow.ErrNoFlows) {
 			t.Errorf("dead collector (hanging = %t): Learned() error = %v, want %v", dead == hanging.URL, err, flow.ErrNoFlows)
 		}
-		if got := shards.baselineTimeout(shards.all[0]); got != failedTimeout {
+		if got := pool.baselineTimeout(pool.configured[0]); got != failedTimeout {
 			t.Errorf("dead collector (hanging = %t): baselineTimeout() = %v, want %v", dead == hanging.URL, got, failedTimeout)
 		}
 	}

@@ -1,18 +1,14 @@
 package collector
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
-	"net/netip"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -29,6 +25,8 @@ const (
 	// longFlowsParameter carries flow.SampleQuery.WithLongFlows in the URL. An older collector
 	// ignores it there, but would reject it in the body.
 	longFlowsParameter = "long_flows"
+	// idHeader is the response header that carries Config.ID.
+	idHeader = "Tidegate-Collector"
 )
 
 const (
@@ -52,13 +50,35 @@ func errorsByCode() map[string]error {
 // argument keys is not nil. If a cluster name is given, only members of that cluster may send
 // queries. Otherwise any client that can connect may send them.
 func (c *Collector) Serve(ctx context.Context, l net.Listener, cluster string, keys *auth.Keys) error {
-	s := &http.Server{
+	return serve(ctx, c.newServer(cluster), auth.Bound(l, maxConns), keys)
+}
+
+// ServeTunnels is like Serve for the connections that the collector has opened to the nodes. Each
+// carries HTTP/2, and stays open while it is idle.
+func (c *Collector) ServeTunnels(ctx context.Context, l net.Listener, cluster string, keys *auth.Keys) error {
+	s := c.newServer(cluster)
+	s.IdleTimeout = -1
+	s.Protocols = onlyHTTP2()
+	return serve(ctx, s, l, keys)
+}
+
+func onlyHTTP2() *http.Protocols {
+	p := &http.Protocols{}
+	p.SetHTTP2(true)
+	p.SetUnencryptedHTTP2(true)
+	return p
+}
+
+func (c *Collector) newServer(cluster string) *http.Server {
+	return &http.Server{
 		Handler: c.handler(cluster), ReadHeaderTimeout: 5 * time.Second, ReadTimeout: time.Minute, WriteTimeout: 10 * time.Minute, IdleTimeout: time.Minute,
 		MaxHeaderBytes: 16 << 10,
 	}
+}
+
+func serve(ctx context.Context, s *http.Server, l net.Listener, keys *auth.Keys) error {
 	// Closing interrupts running responses, which their clients see as an error.
 	defer context.AfterFunc(ctx, func() { _ = s.Close() })()
-	l = auth.Bound(l, maxConns)
 	err := error(nil)
 	if keys == nil {
 		err = s.Serve(l)
@@ -88,7 +108,12 @@ func (c *Collector) handler(cluster string) http.Handler {
 	mux.Handle("POST "+learnedPath, queryHandler(cluster, &c.limits, c.Learned))
 	mux.Handle("GET /metrics", promhttp.HandlerFor(c.newMetricsRegistry(), promhttp.HandlerOpts{}))
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "alive") })
-	return http.NewCrossOriginProtection().Handler(mux)
+	return http.NewCrossOriginProtection().Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if c.cfg.ID != "" {
+			w.Header().Set(idHeader, c.cfg.ID)
+		}
+		mux.ServeHTTP(w, r)
+	}))
 }
 
 // isMember reports whether the client presented a verified certificate of a node of the cluster.
@@ -162,108 +187,3 @@ func writeError(w http.ResponseWriter, status int, err error) {
 	w.WriteHeader(status)
 	_, _ = w.Write(b) // The client may have disconnected.
 }
-
-// Store is an HTTP client of one collector. It implements flow.Store, flow.Sampler, flow.Live and
-// flow.Learner.
-type Store struct {
-	url    string
-	client *http.Client
-}
-
-// NewStore returns a client of the collector at a URL such as http://127.0.0.1:7490. For https, it
-// calls the function keys for each new connection to get the TLS configuration with the node's
-// certificate.
-func NewStore(url string, keys func() *tls.Config) *Store {
-	t := &http.Transport{MaxIdleConns: 2, IdleConnTimeout: time.Minute}
-	if keys != nil {
-		t.DialTLSContext = func(ctx context.Context, network, address string) (net.Conn, error) {
-			return (&tls.Dialer{Config: keys()}).DialContext(ctx, network, address)
-		}
-	}
-	return &Store{url: strings.TrimSuffix(url, "/"), client: &http.Client{Transport: t}}
-}
-
-// Sum implements flow.Store.
-func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, error) {
-	if err := q.Check(); err != nil {
-		return nil, err
-	}
-	return postQuery[flow.SumResult](ctx, s, sumPath, q)
-}
-
-// Sample implements flow.Sampler.
-func (s *Store) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
-	path := samplesPath
-	if q.WithLongFlows {
-		path += "?" + longFlowsParameter
-	}
-	return postQuery[flow.Samples](ctx, s, path, q)
-}
-
-// Coverage implements flow.Live.
-func (s *Store) Coverage(ctx context.Context, targets []netip.Prefix) (flow.Coverage, error) {
-	c, err := postQuery[flow.Coverage](ctx, s, coveragePath, targets)
-	if err != nil {
-		return flow.Coverage{}, err
-	}
-	return *c, nil
-}
-
-// postQuery sends q as JSON to the given path of the collector, and decodes the response.
-func postQuery[A any](ctx context.Context, s *Store, path string, q any) (a *A, err error) {
-	defer func() {
-		if err != nil {
-			a, err = nil, fmt.Errorf("cannot query the collector at %s: %w", s.url, err)
-		}
-	}()
-	b, err := json.Marshal(q)
-	if err != nil {
-		return nil, err
-	}
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, s.url+path, bytes.NewReader(b))
-	if err != nil {
-		return nil, err
-	}
-	r.Header.Set("Content-Type", "application/json")
-	if strings.HasPrefix(path, samplesPath) {
-		r.Header.Set("Accept", packedMediaType+", application/json")
-	}
-	resp, err := s.client.Do(r)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, resp.Body.Close()) }()
-	if b, err = io.ReadAll(io.LimitReader(resp.Body, maxResponseSize)); err != nil {
-		return nil, fmt.Errorf("the response is truncated: %w", err)
-	}
-	if resp.StatusCode == http.StatusNotFound && path != sumPath {
-		return nil, &remoteError{"the collector runs an older version than this node: upgrade it", errors.ErrUnsupported}
-	}
-	if resp.StatusCode != http.StatusOK {
-		var p errorResponse
-		if json.Unmarshal(b, &p) != nil || p.Error == "" {
-			return nil, fmt.Errorf("the server returned %s; check that the URL points to a collector", resp.Status)
-		}
-		if kind := errorsByCode()[p.Code]; kind != nil {
-			return nil, &remoteError{p.Error, kind}
-		}
-		return nil, errors.New(p.Error)
-	}
-	if err := decodeResponse(b, resp.Header.Get("Content-Type"), &a); err != nil {
-		return nil, fmt.Errorf("cannot decode the response: %w", err)
-	}
-	if a == nil {
-		return nil, errors.New("the response is empty")
-	}
-	return a, nil
-}
-
-// remoteError is an error from a collector. It has its own message, and unwraps to a sentinel error
-// that callers can test for.
-type remoteError struct {
-	text string
-	kind error
-}
-
-func (e *remoteError) Error() string { return e.text }
-func (e *remoteError) Unwrap() error { return e.kind }

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidegate/tidegate/internal/lib/skew"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/record"
@@ -163,14 +164,19 @@ func (store *Store) updateCircuits(s *policy.State, readings []CircuitReading, n
 	t := tickPass{store: store, incidentSet: &store.incidents, state: s, now: now}
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	clockStep := skew.Step(t.observedAt, now)
 	if now.Sub(t.observedAt) > Step {
 		t.observingSince = now
+		clockStep = 0 // Another leader may have recorded the periods.
 	}
 	t.observedAt = now
 	t.readings = readings
 	for i := range readings {
 		c := &readings[i]
 		k := incidentKey{kind: kindCircuit, upstream: c.Upstream.Name}
+		if r := t.open[k]; r != nil && followClockStep(r.overview, clockStep, now) {
+			changed = true
+		}
 		full := c.IsFull(s, now)
 		filled := full || c.isOverloaded(now)
 		if filled && t.open[k] == nil {

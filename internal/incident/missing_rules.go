@@ -2,10 +2,13 @@ package incident
 
 import (
 	"cmp"
+	"maps"
+	"math"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/tidegate/tidegate/internal/lib/skew"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
@@ -19,6 +22,10 @@ type Lacking map[record.MitigationID]map[string]time.Time
 // AnyMitigation is a special key in a Lacking map. While no router has a BGP session, the entry for
 // this key lists all routers.
 const AnyMitigation record.MitigationID = 0
+
+// NoSession is a special key in a Lacking map. Its entry lists the routers that have a BGP session
+// with no node.
+const NoSession record.MitigationID = math.MaxUint64
 
 // Add records that a router has lacked the rules of a mitigation since the given time.
 func (l Lacking) Add(id record.MitigationID, router string, since time.Time) {
@@ -43,7 +50,7 @@ func (store *Store) SetMissingRules(found Lacking, now time.Time) {
 	before := store.missingRules.Load().Lacking
 	for id, routers := range found {
 		for name, since := range routers {
-			routers[name] = cmp.Or(before[id][name], since, now)
+			routers[name] = skew.Rebase(cmp.Or(before[id][name], since, now), now)
 		}
 	}
 	store.missingRules.Store(&missingRulesSnapshot{found, now})
@@ -60,6 +67,25 @@ func (store *Store) RoutersLackingRules(id record.MitigationID) (names []string)
 	}
 	slices.Sort(names)
 	return names
+}
+
+// RouterOutage describes a router that had a BGP session with no node at the last check.
+type RouterOutage struct {
+	Router string
+	Lasted time.Duration
+	// WithAll is true if the outage began together with that of all other routers, which continues.
+	WithAll bool
+}
+
+// RouterOutages returns the routers without a session, sorted by name.
+func (store *Store) RouterOutages() (out []RouterOutage) {
+	last := store.missingRules.Load()
+	for _, name := range slices.Sorted(maps.Keys(last.Lacking[NoSession])) {
+		since := last.Lacking[NoSession][name]
+		allSince, all := last.Lacking[AnyMitigation][name]
+		out = append(out, RouterOutage{Router: name, Lasted: last.at.Sub(since), WithAll: all && allSince.Sub(since) < Step/2})
+	}
+	return out
 }
 
 // formatRoutersLackingRules lists the routers that lack the rules of m. It includes those outside the

@@ -109,7 +109,7 @@ func (store *Store) Status(s *policy.State, a *SignalRecord) Status {
 	if out.State == Observed && e.Unconfirmed != "" {
 		out.Why.Text += "; " + e.Unconfirmed
 	}
-	out.applyTransitState(s, a, store.LastCompleteAt())
+	out.applyTransitState(s, a, store.LogTime(store.LastCompleteAt()))
 	out.applyFullCircuit(a, store.CircuitIncidents())
 	if e.Harms && (out.State == Held || out.State == Unproven) {
 		out.Why = reason.Reason{Code: HarmsCode, Text: e.DescribeHarm()}
@@ -152,7 +152,7 @@ func (out *Status) isOutrun(s *policy.State, a *SignalRecord) bool {
 func (store *Store) addRuleStatus(s *policy.State, out *Status) {
 	if m, ok := s.Mitigation(out.Mitigation); ok && hasActiveRules(m) && out.State != Observed {
 		out.Acts = true
-		out.ActsSince = slices.MaxFunc([]time.Time{m.ApprovedAt, m.StepSince}, time.Time.Compare)
+		out.ActsSince = store.localTime(slices.MaxFunc([]time.Time{m.ApprovedAt, m.StepSince}, time.Time.Compare))
 		out.CutsOffTargets = m.TakesAll()
 		out.ChangeAwaited = m.Awaits.Kind != ""
 		_, out.Undelivered = store.currentUndelivered().byID[m.ID]

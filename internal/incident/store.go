@@ -40,11 +40,14 @@ const (
 	DefaultMaxThrough = 0.05
 )
 
-// Config sets the threshold up to which an attack counts as stopped (state Held).
+// Config holds the settings of a Store.
 type Config struct {
 	// MaxThrough is the share of an attack that may get through the announced rules without
 	// counting as a leak. Zero selects DefaultMaxThrough.
 	MaxThrough float64
+	// LogLead returns how far the clock of the raft log is ahead of this node's wall clock. If it is
+	// nil, the clocks are the same.
+	LogLead func() time.Duration
 }
 
 // Key identifies a report by the name of its detector (Source) and the detector's own ID for the
@@ -208,7 +211,7 @@ func (store *Store) Add(s *policy.State, sig *attack.Signal, v record.Verdict, n
 		a.Measured = now
 	}
 	a.Customer, a.Link = findOwner(s, sig.Targets)
-	if _, quarantined := s.Quarantined(sig.Source, now); quarantined && a.ObserveMode {
+	if _, quarantined := s.Quarantined(sig.Source, store.LogTime(now)); quarantined && a.ObserveMode {
 		// As in live mode, a quarantined detector must not cause a page.
 		a.Doubtful = true
 		a.NeedsPerson = false

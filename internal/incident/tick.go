@@ -240,10 +240,10 @@ func (t *tickPass) assignMitigation(m *record.Mitigation) {
 		k = t.findMarkedKey(k, func(r *incidentRecord) bool { return r.hasMitigation(m.ID) })
 	}
 	manual := incidentKey{kind: kindManual, customer: m.Customer}
-	announced := cmp.Or(m.ApprovedAt, m.Created)
+	announced := t.store.localTime(cmp.Or(m.ApprovedAt, m.Created))
 	onTargets := func(row *MergedAttack) bool { return impact.Overlap(row.Targets, m.Targets) }
 	if t.open[manual].hasMitigation(m.ID) {
-		t.getOrAddActivity(manual, m.Created).addMitigation(m)
+		t.getOrAddActivity(manual, t.store.localTime(m.Created)).addMitigation(m)
 	}
 	switch {
 	case t.open[k].hasMitigation(m.ID) && t.cutsOffTargets(m):
@@ -252,11 +252,11 @@ func (t *tickPass) assignMitigation(m *record.Mitigation) {
 	case m.Policy != "":
 		// The mitigation is active but has no report, for example because reports are lost in a
 		// restart.
-		reportsLost := m.Phase == record.Active && t.now.Before(m.Expires)
+		reportsLost := m.Phase == record.Active && t.store.LogTime(t.now).Before(m.Expires)
 		e := t.effects.OfMitigation(m.ID)
 		needsAttention := e.Harms || e.Leaks
 		if reportsLost || (t.open[k].hasMitigation(m.ID) && needsAttention) {
-			t.getOrAddActivity(k, AttackStartOf(m)).addMitigation(m)
+			t.getOrAddActivity(k, t.store.localTime(AttackStartOf(m))).addMitigation(m)
 		}
 	case t.active[k] != nil && slices.ContainsFunc(t.active[k].attacks, onTargets):
 		t.active[k].addMitigation(m)

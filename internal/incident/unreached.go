@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidegate/tidegate/internal/lib/skew"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/record"
@@ -79,8 +80,9 @@ func (store *Store) SetUndeliveredMitigations(found map[record.MitigationID]Unre
 	defer store.mu.Unlock()
 	next := unreachedSnapshot{now, make(map[record.MitigationID]Unreached, len(found))}
 	for id, one := range found {
+		one.Since = skew.Rebase(one.Since, now) // It may be from a speaker whose clock is ahead.
 		if before, known := store.unreached.byID[id]; known && before.Since.Before(one.Since) {
-			one.Since = before.Since
+			one.Since = skew.Rebase(before.Since, now)
 		}
 		next.byID[id] = one
 	}

@@ -75,13 +75,13 @@ func (store *Store) Victims(s *policy.State, now time.Time) (victims []*Victim, 
 		if v == nil {
 			return all.list, true
 		}
-		v.addAttack(s, row, taken)
+		v.addAttack(store, s, row, taken)
 	}
 	for _, m := range slices.Backward(slices.Collect(s.Active())) {
 		if taken[m.ID] || !m.Announced() {
 			continue
 		}
-		v := all.getOrAdd(m.Customer, m.Targets, AttackStartOf(m))
+		v := all.getOrAdd(m.Customer, m.Targets, store.localTime(AttackStartOf(m)))
 		if v == nil {
 			return all.list, true
 		}
@@ -94,7 +94,7 @@ func (store *Store) Victims(s *policy.State, now time.Time) (victims []*Victim, 
 // addAttack adds an attack and its mitigations to the victim. The set named taken holds the
 // mitigations that already belong to a victim. Those are skipped, and the added ones are inserted
 // into the set.
-func (v *Victim) addAttack(s *policy.State, row *MergedAttack, taken map[record.MitigationID]bool) {
+func (v *Victim) addAttack(store *Store, s *policy.State, row *MergedAttack, taken map[record.MitigationID]bool) {
 	v.Rows = append(v.Rows, row)
 	if row.First.Before(v.Since) {
 		v.Since = row.First
@@ -104,8 +104,8 @@ func (v *Victim) addAttack(s *policy.State, row *MergedAttack, taken map[record.
 		if !ok || !m.Announced() {
 			continue
 		}
-		if m.Policy != "" && AttackStartOf(m).Before(v.Since) {
-			v.Since = AttackStartOf(m) // The time of the first report is lost in a restart.
+		if began := store.localTime(AttackStartOf(m)); m.Policy != "" && began.Before(v.Since) {
+			v.Since = began // The time of the first report is lost in a restart.
 		}
 		// A manual mitigation with wider targets is measured as a separate victim, even if it
 		// happens to stop this attack.

@@ -157,6 +157,7 @@ func (w *wiring) newNotifier(incidents *incident.Store, detectors *collectorheal
 	n := notify.New(notifyConfig, notify.Deps{
 		Cluster: w.controller, Unready: w.unreadyReasons, Traffic: incidents, Logger: w.n.log.With("part", "alerts"),
 		Certificates: w.certificateWarnings, MailFailures: mailer.Failures, Collectors: detectors, SendMail: mailServer.Send,
+		Members: &w.others, Now: wallClock(),
 	})
 	w.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "tidegate_alerts_delivered", Help: "1 while an Alertmanager accepts the cluster's alerts from this node; else 0.",

@@ -74,7 +74,7 @@ func (w *wiring) newSignIn() (*signin.SignIn, error) {
 func (w *wiring) deskComponent(server *api.Server, signIn *signin.SignIn, incidents *incident.Store) (component, error) {
 	cfg := w.n.cfg
 	var attacks atomic.Uint64 // counts changes to incidents
-	flows := w.flowStore() != nil
+	flows := cfg.Flows.hasStore()
 	d, err := webui.New(webui.Config{Cluster: cfg.Cluster.Name, Node: cfg.Node, Drills: cfg.Desk.Drills, BasePath: signIn.BasePath()}, webui.Deps{
 		Inside: server.Inside(), SignIn: signIn, Logger: w.n.log.With("part", "desk"),
 		Changes: func() uint64 { return uint64(w.controller.State().Index()) + attacks.Load() },

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/internal/collector"
 	"github.com/tidegate/tidegate/internal/config/strict"
 	"github.com/tidegate/tidegate/internal/flow"
@@ -17,6 +18,7 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/nfdump"
 	"github.com/tidegate/tidegate/internal/incident/transit/sampler"
 	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/internal/monitor/outbound"
 )
 
@@ -120,24 +122,40 @@ func readNfdump(s *strict.Section, dir string) Nfdump {
 	return n
 }
 
-// flowStore returns a client for the configured flow store, or nil if there is none.
-func (w *wiring) flowStore() flow.Store {
-	password, _ := w.n.secret(w.n.cfg.Flows.ClickHouse.PasswordSecret)
-	return w.n.cfg.Flows.openStore(password, w.keys.Client)
+func (f Flows) hasStore() bool {
+	return f.ClickHouse.URL != "" || len(f.Nfdump.Directories) > 0 || f.Collector != ""
 }
 
-func (f Flows) openStore(password string, keys func() *tls.Config) flow.Store {
+// flowStore returns a client for the configured flow store, or nil if there is none.
+func (w *wiring) flowStore(reports *collectorhealth.Registry) flow.Store {
+	password, _ := w.n.secret(w.n.cfg.Flows.ClickHouse.PasswordSecret)
+	return w.n.cfg.Flows.openStore(password, collector.PoolConfig{
+		Keys: w.keys.Client, Now: wallClock(),
+		Assess: func(id string) (bool, error) { return reports.Assess(w.controller.State(), id) },
+		Trusts: func(id string) bool { return reports.Trusts(w.controller.State(), id) },
+	})
+}
+
+// tunnelReceiver returns the function that adds the connections from collectors to a flow store, or
+// nil if the store does not consist of collectors.
+func tunnelReceiver(store flow.Store) api.TunnelReceiver {
+	if pool, ok := store.(*collector.Pool); ok {
+		return pool.Attach
+	}
+	return nil
+}
+
+// openStore returns a client for the store. If that is a collector, it completes pool with the URLs.
+func (f Flows) openStore(password string, pool collector.PoolConfig) flow.Store {
 	if c := f.ClickHouse; c.URL != "" {
 		return clickhouse.New(clickhouse.Config{URL: c.URL, User: c.User, Password: password, Database: c.Database, Table: c.Table})
 	}
 	if n := f.Nfdump; len(n.Directories) > 0 {
 		return nfdump.New(nfdump.Config{Directories: n.Directories, Zone: n.Zone})
 	}
-	if len(f.Shards) > 0 {
-		return collector.NewShards(f.Collector, f.Shards, keys)
-	}
 	if f.Collector != "" {
-		return collector.NewStore(f.Collector, keys)
+		pool.URLs = append([]string{f.Collector}, f.Shards...)
+		return collector.NewPool(pool)
 	}
 	return nil
 }
@@ -150,7 +168,7 @@ func (w *wiring) newOutboundChecker(store flow.Store) *outbound.Checker {
 // newTransitSampler returns the analyzer of the traffic on full transit circuits.
 func (w *wiring) newTransitSampler(store flow.Store, log *slog.Logger) *sampler.Sampler {
 	return sampler.New(sampler.Deps{
-		Cluster: w.controller, Store: store, Collectors: collector.Stores(store), Now: time.Now, Logger: log.With("part", "transit"),
+		Cluster: w.controller, Store: store, Collectors: collector.Stores(store), Now: wallClock(), Logger: log.With("part", "transit"),
 	})
 }
 
@@ -168,7 +186,7 @@ func CheckFlows(ctx context.Context, cfg Config, now time.Time) []Finding {
 		client = keys.Client
 	}
 	c, subject := &checker{}, "flows"
-	store := cfg.Flows.openStore(secrets[cfg.Flows.ClickHouse.PasswordSecret], client)
+	store := cfg.Flows.openStore(secrets[cfg.Flows.ClickHouse.PasswordSecret], collector.PoolConfig{Keys: client})
 	if store == nil {
 		return nil
 	}

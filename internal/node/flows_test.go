@@ -58,7 +58,7 @@ func TestReadFlows(t *testing.T) {
 			if diff := cmp.Diff(row.want, c.Flows, cmp.Comparer(func(a, b *time.Location) bool { return a == b })); diff != "" {
 				t.Errorf("Flows (-want +got):\n%s", diff)
 			}
-			if (&wiring{n: &Node{cfg: c}}).flowStore() == nil {
+			if (&wiring{n: &Node{cfg: c}}).flowStore(nil) == nil {
 				t.Error("flowStore() = nil, want a store")
 			}
 		})

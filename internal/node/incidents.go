@@ -45,11 +45,25 @@ func readHistory(s *strict.Section) History {
 	return h
 }
 
+// newIncidentStore returns the node's store of current attacks and incidents.
+func (w *wiring) newIncidentStore() *incident.Store {
+	now := wallClock()
+	return incident.New(incident.Config{
+		MaxThrough: w.n.cfg.Alerts.MaxThrough / 100,
+		LogLead: func() time.Duration {
+			if logged, known := w.controller.LogTime(); known {
+				return logged.Sub(now())
+			}
+			return 0
+		},
+	})
+}
+
 // newHistory returns the node's incident history. The caller must open it.
 func newHistory(cfg Config, incidents *incident.Store, c *controller.Controller, log *slog.Logger) *history.History {
 	return history.New(
 		history.Config{Dir: cfg.DataDir, Keep: time.Duration(cfg.History.Days) * day, KeepSources: time.Duration(cfg.History.SourceDays) * day},
-		history.Deps{Incidents: incidents, State: c.State, Now: time.Now, Logger: log.With("part", "history")},
+		history.Deps{Incidents: incidents, State: c.State, Now: wallClock(), Logger: log.With("part", "history")},
 	)
 }
 
@@ -80,7 +94,7 @@ func (w *wiring) newIncidentScheduler(
 		return 0
 	}))
 	sampler, _ := store.(flow.Sampler)
-	scheduler := analyzer.NewScheduler(sampler, time.Now)
+	scheduler := analyzer.NewScheduler(sampler, wallClock())
 	analyzer.Watch(analyzer.Config{MaxThrough: w.n.cfg.Alerts.MaxThrough / 100, MaxLoss: w.n.cfg.Alerts.MaxLoss / 100},
 		analyzer.Deps{Cluster: cluster, Scheduler: scheduler, Incidents: incidents, Port: collectors.PortLoad, Probes: prober.PrioritizeAndGetEchoes, Logger: w.n.log.With("part", "incidents")})
 	return scheduler

@@ -34,10 +34,10 @@ import (
 	"github.com/tidegate/tidegate/internal/collector"
 	"github.com/tidegate/tidegate/internal/config/strict"
 	"github.com/tidegate/tidegate/internal/detect/rollout"
-	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/monitor/bystander"
 	"github.com/tidegate/tidegate/internal/monitor/certwatch"
 	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
+	"github.com/tidegate/tidegate/internal/monitor/members"
 	"github.com/tidegate/tidegate/internal/monitor/scrubber"
 	"github.com/tidegate/tidegate/internal/monitor/upstream"
 	"github.com/tidegate/tidegate/internal/notify"
@@ -167,6 +167,7 @@ type wiring struct {
 	dialer                    *api.Dialer
 	keys                      *auth.Keys
 	certWatcher               *certwatch.Watcher
+	others                    members.Tracker // states of the other nodes
 
 	restListener net.Listener // nil if the REST gateway is disabled
 	deskListener net.Listener // nil if the web UI is disabled
@@ -259,8 +260,8 @@ func (w *wiring) buildComponents() ([]component, error) {
 	if err := trail.Register(w.registry); err != nil {
 		return nil, err
 	}
-	incidents := incident.New(incident.Config{MaxThrough: cfg.Alerts.MaxThrough / 100})
-	detectors := collectorhealth.New(time.Now)
+	incidents := w.newIncidentStore()
+	detectors := collectorhealth.New(wallClock())
 	collectorsFile := collectorhealth.OpenFile(detectors, cfg.collectorsFile(), log.With("part", "detection"))
 	signIn, err := w.newSignIn()
 	if err != nil {
@@ -270,7 +271,7 @@ func (w *wiring) buildComponents() ([]component, error) {
 	if signIn != nil {
 		links = signIn
 	}
-	store := w.flowStore()
+	store := w.flowStore(detectors)
 	watcher, err := w.newLinkWatcher(store)
 	if err != nil {
 		return nil, err
@@ -278,6 +279,7 @@ func (w *wiring) buildComponents() ([]component, error) {
 	transits := w.newTransitSampler(store, log)
 	loads := upstream.NewWatcher(upstream.Deps{
 		Cluster: w.controller, Routers: w.newInboundMeter(), Store: store, Incidents: incidents, Analyses: transits, Logger: log.With("part", "upstreams"),
+		Now: wallClock(),
 	})
 	polled, poller, err := w.newCounterPoller()
 	if err != nil {
@@ -297,6 +299,7 @@ func (w *wiring) buildComponents() ([]component, error) {
 		Traffic: incidents, Links: links, Flows: store, FlowsProblem: watcher.Problem, LoadProblem: loads.Problem, Letters: w.linkMailTemplates(),
 		Counters: polled.Store, Elapsed: polled.Elapsed, Collectors: detectors, History: past, Scheduler: scheduler,
 		HasAlertReceiver: cfg.Alerts.hasReceiver(), Probes: prober, Transit: transits,
+		Members: &w.others, Now: wallClock(), ReceiveTunnel: tunnelReceiver(store),
 		TestAlert: func(ctx context.Context, severity, by string) []*pb.AlertDelivery {
 			return notifier.Test(ctx, severity, by)
 		},

@@ -6,6 +6,8 @@ import (
 	"os"
 	"strings"
 	"time"
+
+	"github.com/tidegate/tidegate/internal/testing/wallclock"
 )
 
 // wallClock returns a wall clock that is offset by the duration in the file named by
@@ -19,6 +21,6 @@ func wallClock() func() time.Time {
 			// An invalid duration means no offset.
 			off, _ = time.ParseDuration(strings.TrimSpace(string(b)))
 		}
-		return time.Now().Add(off)
+		return wallclock.Shift(time.Now(), off)
 	}
 }

@@ -124,7 +124,7 @@ func TrafficAlerts(s *policy.State, store *incident.Store, now time.Time) []Aler
 	incidents := store.Snapshot()
 	alerts := pageOncePerIncident(conditionAlerts(s, store, now), incidents, store.AllMergedAttacks(s, "", now))
 	downgradePagesCoveredByCircuits(alerts, incidents)
-	return slices.Concat(alerts, circuitAlerts(store), incidentAlerts(incidents, now), noRouterAlerts(store))
+	return slices.Concat(alerts, circuitAlerts(store), incidentAlerts(incidents, now), routerAlerts(s, store))
 }
 
 // conditionAlerts returns the alerts about individual conditions, such as an unmitigated attack or
@@ -172,8 +172,9 @@ func conditionAlerts(s *policy.State, store *incident.Store, now time.Time) []Al
 	}
 	out = append(out, infrastructureAlerts(attacks)...)
 	out = append(out, partlyEnforcedAlerts(s)...)
-	out = append(out, scrubberAlerts(s, now)...)
-	out = append(out, expiringDiversionAlerts(s, now)...)
+	logTime := store.LogTime(now)
+	out = append(out, scrubberAlerts(s, logTime)...)
+	out = append(out, expiringDiversionAlerts(s, logTime)...)
 	for _, c := range slices.Sorted(maps.Keys(leaks)) {
 		out = append(out, leakAlert(s, leaks[c]))
 	}
@@ -183,7 +184,7 @@ func conditionAlerts(s *policy.State, store *incident.Store, now time.Time) []Al
 	out = slices.Concat(out, unreportedLeakAlerts(s, store, leaks, now), customerHarmAlerts(s, store.Harms()), mitigationHarmAlerts(s, store.Effects()), possiblyLegitimateDropAlerts(s, store.Effects()))
 	out = append(out, harmCheckAlerts(store.HarmCheckFailure())...)
 	for o := range s.OpenOrders() {
-		if id := fmt.Sprintf("A%d", o.ID); o.Until.After(now) {
+		if id := fmt.Sprintf("A%d", o.ID); o.Until.After(logTime) {
 			out = append(out, newAlert("TidegateApprovalAwaited", severityPage, "approval "+id,
 				fmt.Sprintf("%s requests approval to %s. Approve or reject it by %s.", o.By.Who(), orderDescription(o.Kind), formatTimeOfDay(o.Until)), "").
 				withVerbatimDescription(fmt.Sprintf("Reason given: %s. See it with: tidegate approval show %s", o.Reason, id)).withLabel("approval", id))

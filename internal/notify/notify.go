@@ -11,19 +11,11 @@
 package notify
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"log/slog"
-	"maps"
 	"net/http"
-	"net/url"
-	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -31,10 +23,11 @@ import (
 
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/incident"
-	"github.com/tidegate/tidegate/internal/lib/signing"
+	"github.com/tidegate/tidegate/internal/lib/skew"
 	"github.com/tidegate/tidegate/internal/lib/sleep"
 	"github.com/tidegate/tidegate/internal/monitor/certwatch"
 	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
+	"github.com/tidegate/tidegate/internal/monitor/members"
 	"github.com/tidegate/tidegate/internal/notify/mail"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/record"
@@ -51,6 +44,9 @@ const (
 	heartbeatTTL = time.Minute
 	// minCheckInterval is the minimum time between two evaluations of the alerts.
 	minCheckInterval = time.Second
+	// pollInterval is the longest wait for an event before the next evaluation. With
+	// minCheckInterval, three such rounds make up resendInterval.
+	pollInterval = 4 * time.Second
 	// nodeGracePeriod is how long a node may have no leader, or be unready, before an alert fires.
 	// An election or a start takes a few seconds.
 	nodeGracePeriod = 15 * time.Second
@@ -143,6 +139,9 @@ type Deps struct {
 	Client *http.Client
 
 	Collectors *collectorhealth.Registry // collector states; may be nil
+	Members    *members.Tracker          // states of the other nodes; may be nil
+	// Now reads the wall clock. The default is time.Now.
+	Now func() time.Time
 	// Certificates returns the warnings about the certificates of this node and its clients. It may
 	// be nil.
 	Certificates func() []certwatch.Warning
@@ -161,10 +160,9 @@ type Notifier struct {
 	leaderSeenAt time.Time // when a leader was last known
 	readyAt      time.Time // when this node was last ready
 	// sent holds the alerts that were firing when alerts were last sent, by fingerprint.
-	sent   map[string]Alert
-	sentAt time.Time // when alerts were last sent
-	// failingReceivers holds the URLs of the receivers that did not accept the last alerts.
-	failingReceivers map[string]bool
+	sent      map[string]Alert
+	sentAt    time.Time // when alerts were last sent
+	receivers []*receiver
 
 	// awaitingIncident maps the fingerprint of each new alert that waits for its incident to the
 	// time when the wait began.
@@ -186,7 +184,13 @@ func New(cfg Config, deps Deps) *Notifier {
 	if deps.Client == nil {
 		deps.Client = &http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	}
-	n := &Notifier{cfg: cfg, deps: deps, sent: make(map[string]Alert), failingReceivers: make(map[string]bool)}
+	if deps.Now == nil {
+		deps.Now = time.Now
+	}
+	n := &Notifier{cfg: cfg, deps: deps, sent: make(map[string]Alert)}
+	for _, to := range cfg.Receivers {
+		n.receivers = append(n.receivers, &receiver{Receiver: to, resolved: map[string]Alert{}})
+	}
 	n.firing.Store(&firingAlerts{})
 	for _, to := range cfg.MailTo {
 		n.mailers = append(n.mailers, newStaffMailer(to, cfg, deps))
@@ -207,18 +211,21 @@ func (n *Notifier) Run(ctx context.Context) error {
 		<-ctx.Done()
 		return nil
 	}
-	var mailing sync.WaitGroup
-	defer mailing.Wait()
+	var background sync.WaitGroup
+	defer background.Wait()
 	for _, m := range n.mailers {
 		// Each mailer has its own goroutine, so that a slow mail server does not delay other
 		// alerts.
-		mailing.Go(func() {
+		background.Go(func() {
 			for sleep.For(ctx, minCheckInterval) == nil {
 				m.sendDueMails(ctx, n.firing.Load())
 			}
 		})
 	}
-	n.leaderSeenAt, n.readyAt = time.Now(), time.Now()
+	n.leaderSeenAt = n.deps.Now()
+	n.readyAt = n.leaderSeenAt
+	pauses := &pauseWatch{now: n.deps.Now, ranAt: n.deps.Now()}
+	background.Go(func() { pauses.run(ctx) })
 	pause := time.NewTimer(0)
 	defer pause.Stop()
 	for {
@@ -227,15 +234,16 @@ func (n *Notifier) Run(ctx context.Context) error {
 			return nil
 		case <-pause.C:
 		}
+		n.waitAfterPause(ctx, pauses)
 		// The channels are obtained before the evaluation, so that no change is missed.
 		updated, attacked := n.deps.Cluster.Updated(), n.deps.Traffic.Changed()
-		n.evaluateAndSend(ctx, time.Now())
+		n.evaluateAndSend(ctx, n.deps.Now())
 		wait := resendInterval
-		if n.deps.Collectors != nil && !n.deps.Collectors.Empty() {
-			// No event signals that a collector has stopped reporting, so this must be polled.
-			wait = collectorhealth.ReportEvery
+		if n.deps.Collectors != nil || n.deps.Members != nil {
+			// No event signals the loss of a collector, a node or a router, so this must be polled.
+			wait = pollInterval
 		}
-		if len(n.failingReceivers)+len(n.awaitingIncident) > 0 {
+		if n.hasFailingReceiver() || len(n.awaitingIncident) > 0 {
 			wait = retryInterval
 		}
 		again := time.NewTimer(wait)
@@ -258,30 +266,33 @@ func (n *Notifier) evaluateAndSend(ctx context.Context, now time.Time) {
 	if n.wasLeader && !leads {
 		// The next leader sends the alerts that still fire, and the others expire by themselves.
 		// Resolving them here would page the staff a second time.
-		clear(n.sent)
+		n.sent = nil
+		for _, to := range n.receivers {
+			clear(to.resolved)
+		}
 	}
 	n.wasLeader = leads
 	firing := n.prepareAlerts(n.collectAlerts(now), now)
 	n.firing.Store(firing)
 	current := firing.alerts
-	changed := false
-	out := slices.Collect(maps.Values(current))
+	resolved := map[string]Alert{}
 	for k, a := range n.sent {
 		if _, still := current[k]; !still {
-			a.EndsAt, changed = now, true
-			out = append(out, a)
+			a.EndsAt = now
+			resolved[k] = a
 		}
 	}
+	changed := len(resolved) > 0
 	for k := range current {
 		_, known := n.sent[k]
 		changed = changed || !known
 	}
-	if !changed && len(n.failingReceivers) == 0 && now.Sub(n.sentAt) < resendInterval-minCheckInterval {
+	if !changed && !n.hasFailingReceiver() && now.Sub(n.sentAt) < resendInterval-minCheckInterval {
 		return
 	}
 	n.sent = current
 	n.sentAt = now
-	n.postToReceivers(ctx, out)
+	n.postToReceivers(ctx, current, resolved)
 }
 
 // prepareAlerts adds the thread, links, incident status and times to alerts. It holds back a new
@@ -307,7 +318,7 @@ func (n *Notifier) prepareAlerts(alerts []Alert, now time.Time) *firingAlerts {
 		a.Labels["cluster"] = n.cfg.Cluster
 		a.Labels[threadLabel] = cmp.Or(threadOf(about), a.Labels["incident"])
 		n.cfg.addLinks(&a, a.webPath(about))
-		a.StartsAt = cmp.Or(a.StartsAt, now)
+		a.StartsAt = skew.Rebase(cmp.Or(a.StartsAt, now), now)
 		a.EndsAt = now.Add(alertTTL)
 		if a.Labels["alertname"] == Heartbeat {
 			a.EndsAt = now.Add(heartbeatTTL)
@@ -318,7 +329,7 @@ func (n *Notifier) prepareAlerts(alerts []Alert, now time.Time) *firingAlerts {
 		// Until an ended incident has resumed, it is unknown whether a circuit pages in its place.
 		awaitsIncident := about == nil || (measuresCircuits && a.IsPage() && about.GetEnded() != nil)
 		if before, known := n.sent[fingerprint]; known {
-			a.StartsAt = before.StartsAt
+			a.StartsAt = skew.Rebase(before.StartsAt, now)
 			// A changed label would make it a new alert, which would page again.
 			a.Labels[threadLabel] = before.Labels[threadLabel]
 		} else if (hasVictim && awaitsIncident && now.Sub(since) < incidentWait) || awaitsCircuitLoad(about) {
@@ -350,6 +361,8 @@ func (n *Notifier) collectAlerts(now time.Time) []Alert {
 		out = append(out, n.customerMailAlerts(s)...)
 		out = append(out, n.staffMailAlerts()...)
 		out = append(out, n.detectionAlerts(s)...)
+		out = append(out, n.nodeDownAlerts(now)...)
+		out = append(out, n.clockAlerts()...)
 	case now.Sub(n.leaderSeenAt) >= nodeGracePeriod:
 		// Every node without a leader sends this alert with the same labels, so Alertmanager treats
 		// them as one alert.
@@ -372,73 +385,4 @@ func (n *Notifier) collectAlerts(now time.Time) []Alert {
 			fmt.Sprintf("%s is not ready: %s.", n.cfg.Node, problems[0]), strings.Join(problems, "; ")).withLabel("node", n.cfg.Node))
 	}
 	return out
-}
-
-// postToReceivers posts alerts to all receivers concurrently, and records which of them failed.
-func (n *Notifier) postToReceivers(ctx context.Context, alerts []Alert) {
-	if len(alerts) == 0 {
-		return
-	}
-	body, err := json.Marshal(alerts)
-	if err != nil {
-		n.deps.Logger.Error("cannot encode alerts", "error", err)
-		return
-	}
-	errs := make([]error, len(n.cfg.Receivers))
-	var wg sync.WaitGroup
-	for i, to := range n.cfg.Receivers {
-		wg.Go(func() { errs[i] = n.post(ctx, to, body) })
-	}
-	wg.Wait()
-	if ctx.Err() != nil {
-		return
-	}
-	forCluster := slices.ContainsFunc(alerts, func(a Alert) bool { return a.Labels["node"] == "" })
-	for i, to := range n.cfg.Receivers {
-		if errs[i] == nil && forCluster && to.isAlertmanager() {
-			n.deliveredAt.Store(new(time.Now()))
-		}
-		switch err := errs[i]; {
-		case err != nil && !n.failingReceivers[to.URL]:
-			n.deps.Logger.Warn("cannot deliver alerts to receiver", "receiver", to.host(), "error", err)
-			n.failingReceivers[to.URL] = true
-		case err == nil && n.failingReceivers[to.URL]:
-			n.deps.Logger.Info("alert delivery to receiver restored", "receiver", to.host())
-			delete(n.failingReceivers, to.URL)
-		}
-	}
-}
-
-func (n *Notifier) post(ctx context.Context, to Receiver, body []byte) error {
-	ctx, cancel := context.WithTimeout(ctx, postTimeout)
-	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, to.URL, bytes.NewReader(body))
-	if err != nil {
-		return fmt.Errorf("cannot create the HTTP request: %w", err)
-	}
-	req.Header.Set("Content-Type", "application/json")
-	if to.Token != "" {
-		req.Header.Set("Authorization", "Bearer "+to.Token)
-	}
-	if to.User != "" {
-		req.SetBasicAuth(to.User, to.Password)
-	}
-	if to.Key != "" {
-		now := strconv.FormatFloat(float64(time.Now().UnixNano())/1e9, 'f', 6, 64)
-		req.Header.Set(signing.TimestampHeader, now)
-		req.Header.Set(signing.SignatureHeader, signing.Sign([]byte(to.Key), now, body))
-	}
-	resp, err := n.deps.Client.Do(req)
-	if withURL, ok := errors.AsType[*url.Error](err); ok {
-		return withURL.Err // The path and query of a webhook may hold a secret.
-	}
-	if err != nil {
-		return fmt.Errorf("cannot send alerts: %w", err)
-	}
-	defer func() { _ = resp.Body.Close() }() // The relevant part of the body has been read by then.
-	if resp.StatusCode/100 != 2 {
-		text, err := io.ReadAll(io.LimitReader(resp.Body, 200))
-		return errors.Join(fmt.Errorf("the receiver returned %s: %s", resp.Status, text), err)
-	}
-	return nil
 }

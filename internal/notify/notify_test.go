@@ -306,7 +306,7 @@ func TestNotifierSendsResendsAndResolvesAlerts(t *testing.T) {
 		go func() { ended <- n.Run(t.Context()) }()
 		// step waits for d, and checks the alerts posted in that time. In "16s heartbeat until
 		// +60s", the first number is the time of arrival and the second the alert's remaining
-		// lifetime, which is 0 for a resolved alert.
+		// lifetime, which is negative for a resolved alert.
 		step := func(name string, d time.Duration, want ...string) {
 			t.Helper()
 			time.Sleep(d)
@@ -320,7 +320,7 @@ func TestNotifierSendsResendsAndResolvesAlerts(t *testing.T) {
 		w.write(&decide.FreezeRequest{})
 		step("a new alert is sent at once", 2*time.Second, " 18s freeze until +300s", " 18s heartbeat until +60s")
 		w.write(&decide.UnfreezeRequest{})
-		step("a resolved alert is sent at once", 2*time.Second, " 20s freeze until +0s", " 20s heartbeat until +60s")
+		step("a resolved alert is sent at once", 2*time.Second, " 20s freeze until -3s", " 20s heartbeat until +60s")
 		w.sendSignal("a", "gre_flood", 1, attack.SignalStart, "203.0.113.10/32")
 		w.Lead("n2")
 		step("a follower sends nothing", 20*time.Second)
@@ -373,7 +373,7 @@ func TestPostDoesNotFollowRedirects(t *testing.T) {
 		http.Redirect(w, r, elsewhere.URL, http.StatusTemporaryRedirect)
 	}))
 	defer s.Close()
-	err := New(Config{}, Deps{}).post(t.Context(), Alertmanager(s.URL, "secret"), []byte("[]"))
+	err := New(Config{}, Deps{}).post(t.Context(), &receiver{Receiver: Alertmanager(s.URL, "secret")}, []byte("[]"))
 	if err == nil || !strings.Contains(err.Error(), "307") || token != "Bearer secret" {
 		t.Errorf("post() = %v with Authorization %q, want an error containing 307 and \"Bearer secret\"", err, token)
 	}
@@ -389,7 +389,7 @@ func TestPostUsesBasicAuthentication(t *testing.T) {
 		}
 	}))
 	defer s.Close()
-	if err := New(Config{}, Deps{}).post(t.Context(), Receiver{URL: s.URL, User: "tidegate", Password: "p:w"}, []byte("[]")); err != nil {
+	if err := New(Config{}, Deps{}).post(t.Context(), &receiver{Receiver: Receiver{URL: s.URL, User: "tidegate", Password: "p:w"}}, []byte("[]")); err != nil {
 		t.Error(err)
 	}
 }
@@ -402,7 +402,7 @@ func TestLogOmitsPathAndQueryOfReceiver(t *testing.T) {
 	defer s.Close()
 	var logged strings.Builder
 	n := New(Config{Receivers: []Receiver{{URL: s.URL + "/hooks/in-path?token=in-query"}}}, Deps{Logger: slog.New(slog.NewTextHandler(&logged, nil))})
-	n.postToReceivers(t.Context(), []Alert{heartbeatAlert()})
+	n.postToReceivers(t.Context(), map[string]Alert{"heartbeat": heartbeatAlert()}, nil)
 	if got := logged.String(); !strings.Contains(got, s.Listener.Addr().String()) || strings.Contains(got, "in-path") || strings.Contains(got, "in-query") {
 		t.Errorf("log = %q, want the host without the path and the query", got)
 	}
@@ -420,7 +420,7 @@ func TestPostSignsBodyWithReceiverKey(t *testing.T) {
 	}))
 	defer s.Close()
 	for key, good := range map[string]bool{"key": true, "another": false} {
-		if err := New(Config{}, Deps{}).post(t.Context(), Receiver{URL: s.URL, Key: key}, []byte("[]")); (err == nil) != good {
+		if err := New(Config{}, Deps{}).post(t.Context(), &receiver{Receiver: Receiver{URL: s.URL, Key: key}}, []byte("[]")); (err == nil) != good {
 			t.Errorf("post() with key %q = %v, want success = %t", key, err, good)
 		}
 	}

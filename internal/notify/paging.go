@@ -142,14 +142,3 @@ func (a Alert) addIncidentStatus(about *pb.Incident) {
 		}
 	}
 }
-
-// noRouterAlerts returns a paging alert for each router while no router has a BGP session, whether
-// or not there is an attack.
-func noRouterAlerts(store *incident.Store) (out []Alert) {
-	for _, router := range store.RoutersLackingRules(incident.AnyMitigation) {
-		summary := "Attacks cannot be mitigated: no router has a BGP session (" + router + ")."
-		a := newAlert("TidegateRouterWithoutSession", severityPage, "routers", summary, "See the cause and the required configuration: tidegate peers")
-		out = append(out, a.withLabel("router", router))
-	}
-	return out
-}

@@ -74,7 +74,7 @@ func TestLosingAllRoutersPages(t *testing.T) {
 	w.wantPages("the only router has just lost its session")
 	w.store.SetMissingRules(incident.Lacking{incident.AnyMitigation: {"edge1": {}}}, now.Add(30*time.Second))
 	w.wantPages("no session for 30 s", "TidegateRouterWithoutSession")
-	if router := noRouterAlerts(w.store)[0].Labels["router"]; router != "edge1" {
+	if router := routerAlerts(w.State(), w.store)[0].Labels["router"]; router != "edge1" {
 		t.Errorf("label router = %q, want \"edge1\"", router)
 	}
 	w.store.SetMissingRules(nil, now.Add(time.Minute))

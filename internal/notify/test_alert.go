@@ -3,7 +3,6 @@ package notify
 import (
 	"context"
 	"crypto/rand"
-	"encoding/json"
 	"fmt"
 	"net/url"
 	"sync"
@@ -32,7 +31,7 @@ func (n *Notifier) Test(ctx context.Context, severity, by string) []*pb.AlertDel
 		withLabel("cluster", n.cfg.Cluster).withLabel(threadLabel, "test "+id)
 	n.cfg.addLinks(&a, "/")
 	a.addRunbook()
-	a.StartsAt = time.Now()
+	a.StartsAt = n.deps.Now()
 	a.EndsAt = a.StartsAt.Add(testAlertDuration)
 
 	var out []*pb.AlertDelivery
@@ -49,14 +48,8 @@ func (n *Notifier) Test(ctx context.Context, severity, by string) []*pb.AlertDel
 			}
 		})
 	}
-	for _, to := range n.cfg.Receivers {
-		deliver(to.kind(), to.host(), func() error {
-			body, err := json.Marshal([]Alert{a})
-			if err != nil {
-				return err
-			}
-			return n.post(ctx, to, body)
-		})
+	for _, to := range n.receivers {
+		deliver(to.kind(), to.host(), func() error { return n.deliver(ctx, to, []Alert{a}) })
 	}
 	news := &threadChanges{firing: []Alert{a}}
 	text := mail.Text{Subject: news.subjectTag(0) + " " + mail.OneLine(a.Annotations["summary"]), Body: news.body(n.cfg, nil, 0)}

@@ -20,8 +20,10 @@ import (
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
 	"github.com/tidegate/tidegate/internal/collector"
+	"github.com/tidegate/tidegate/internal/collector/heartbeat"
 	"github.com/tidegate/tidegate/internal/config/spelling"
 	"github.com/tidegate/tidegate/internal/flow/kafka"
+	"github.com/tidegate/tidegate/internal/lib/tunnel"
 	"github.com/tidegate/tidegate/internal/node"
 )
 
@@ -169,6 +171,11 @@ func runCollector(ctx context.Context, a *cli.App, o *flowsFlags) error {
 			return &client.UsageError{Text: "--answer-tls: " + err.Error()}
 		}
 	}
+	unlock, err := collector.LockDir(o.cfg.Dir, log)
+	if err != nil {
+		return err
+	}
+	defer unlock()
 	collector.UseHugePages(o.cfg.Memory)
 	var topic *kafka.Reader
 	if o.kafka.isEnabled() {
@@ -212,7 +219,11 @@ func runCollector(ctx context.Context, a *cli.App, o *flowsFlags) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return c.Run(ctx) })
 	g.Go(func() error { return c.Serve(ctx, l, cluster, keys) })
-	g.Go(func() error { return detect(ctx, c) })
+	tunnels := tunnel.NewListener()
+	g.Go(func() error { return c.ServeTunnels(ctx, tunnels, cluster, keys) })
+	g.Go(func() error {
+		return detect(ctx, c, heartbeat.Offer{TLSHost: certificateHost(keys), Listener: tunnels})
+	})
 	if topic != nil {
 		g.Go(func() error {
 			topic.Run(ctx, c.Feed)
@@ -223,6 +234,22 @@ func runCollector(ctx context.Context, a *cli.App, o *flowsFlags) error {
 		g.Go(func() error { return keys.Run(ctx, nil, time.Now) })
 	}
 	return g.Wait()
+}
+
+// certificateHost returns a host for which the certificate of the query API is valid, or "" if keys
+// is nil.
+func certificateHost(keys *auth.Keys) string {
+	if keys == nil {
+		return ""
+	}
+	switch leaf := keys.Client().Certificates[0].Leaf; {
+	case len(leaf.IPAddresses) > 0:
+		return leaf.IPAddresses[0].String()
+	case len(leaf.DNSNames) > 0:
+		return leaf.DNSNames[0]
+	default:
+		return "localhost" // The nodes will refuse the certificate, and say why.
+	}
 }
 
 // kafkaFlags holds the flags with which `tidegate flows` and `tidegate flows replay` read

@@ -30,6 +30,7 @@ import (
 	"github.com/tidegate/tidegate/internal/lib/atomicfile"
 	"github.com/tidegate/tidegate/internal/line/ports"
 	"github.com/tidegate/tidegate/internal/line/probes"
+	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/internal/traffic/impact"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -185,15 +186,16 @@ func RejectWildcardExporters(flag string, exporters []netip.Prefix) error {
 // unless flows are read from Kafka.
 func setUpDetection(a *cli.App,
 	o *detectFlags, cfg *collector.Config, topic *kafka.Reader, log *slog.Logger,
-) (func(context.Context, *collector.Collector) error, error) {
+) (func(context.Context, *collector.Collector, heartbeat.Offer) error, error) {
 	if !o.enabled {
-		return func(context.Context, *collector.Collector) error { return nil }, nil
+		return func(context.Context, *collector.Collector, heartbeat.Offer) error { return nil }, nil
 	}
 	const advice = "a detector's certificate (tidegate pki issue detector/flows)"
 	if len(a.Servers) == 0 || a.TLSDir == "" {
 		return nil, &client.UsageError{Text: "--detect needs --server, and --tls-dir with " + advice}
 	}
-	if id, _, err := auth.FilesIn(a.TLSDir).Identity(); err == nil && id.Role != auth.Detector {
+	id, _, err := auth.FilesIn(a.TLSDir).Identity()
+	if err == nil && id.Role != auth.Detector {
 		return nil, &client.UsageError{Text: fmt.Sprintf("--tls-dir %q has role %s, which cannot report attacks; use %s", a.TLSDir, id.Role, advice)}
 	}
 	if o.name == "" {
@@ -206,6 +208,7 @@ func setUpDetection(a *cli.App,
 		}
 		o.name = name
 	}
+	cfg.ID = collectorhealth.ID(id.Name, o.name)
 	// Containers inherit proxy variables that are meant for the Internet.
 	cluster, err := apiclient.New(apiclient.Config{Servers: a.Servers, TLSDir: a.TLSDir, NoProxy: true})
 	if err != nil {
@@ -237,7 +240,7 @@ func setUpDetection(a *cli.App,
 	cfg.Learned = func(targets []netip.Prefix) (*flow.Samples, error) {
 		return impact.SamplesOf(d.Baseline(targets), time.Now())
 	}
-	return func(ctx context.Context, c *collector.Collector) error {
+	return func(ctx context.Context, c *collector.Collector, offer heartbeat.Offer) error {
 		fmt.Fprintf(a.Stdout, "Detecting attacks and reporting them to %s.\n", strings.Join(a.Servers, ", "))
 		if o.settings.Observe {
 			fmt.Fprintln(a.Stdout, "Observe mode: attacks are listed, not mitigated.")
@@ -255,6 +258,9 @@ func setUpDetection(a *cli.App,
 		g, ctx := errgroup.WithContext(ctx)
 		g.Go(func() error { return d.Run(ctx, meteredCluster{cluster, meter}, file) })
 		g.Go(func() error { return reporter.Run(ctx) })
+		for address, node := range cluster.DetectionClients() {
+			g.Go(func() error { return offer.Run(ctx, o.name, node, log.With("node", address)) })
+		}
 		g.Go(func() error { return probes.Poll(ctx, d, cluster.PollProbes) })
 		return errors.Join(g.Wait(), cluster.Close())
 	}, nil

@@ -132,6 +132,7 @@ func Watch(cfg Config, deps Deps) {
 }
 
 func (w *watcher) tick(now time.Time) {
+	w.followClockSteps(now)
 	leads := w.deps.Leads()
 	if leads && !w.leads {
 		w.published = incident.Effects{}

@@ -22,6 +22,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidegate/tidegate/internal/lib/skew"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -59,7 +60,7 @@ func collectorKeyOf(c *pb.Collector) collectorKey { return collectorKey{c.GetDet
 // Registry holds the latest report of each collector that a node knows, and the port readings of
 // customers' lines. It is safe for concurrent use.
 type Registry struct {
-	now     func() time.Time
+	wall    func() time.Time
 	started time.Time
 
 	mu sync.Mutex // guards the fields below
@@ -76,8 +77,15 @@ type Registry struct {
 
 // New returns an empty Registry.
 func New(now func() time.Time) *Registry {
-	return &Registry{now: now, started: now(), collectors: map[collectorKey]*pb.Collector{}, forgotten: map[string]time.Time{}}
+	return &Registry{wall: now, started: now(), collectors: map[collectorKey]*pb.Collector{}, forgotten: map[string]time.Time{}}
 }
+
+// now reads the Registry's own clock, on which all its timestamps are. That clock starts at the wall
+// time and then follows the monotonic clock, so no step of the wall clock changes the age of a report.
+func (r *Registry) now() time.Time { return r.started.Add(r.wall().Sub(r.started)) }
+
+// wallLead returns how far the wall clock has been set forward since the Registry was created.
+func (r *Registry) wallLead() time.Duration { return skew.Step(r.started, r.wall()) }
 
 // Empty reports whether no collector is known.
 func (r *Registry) Empty() bool {
@@ -154,12 +162,17 @@ func (r *Registry) storeMerged(c, other *pb.Collector) {
 	merged := shallowCopy(c)
 	merged.Exporters = nil
 	seen := map[string]bool{}
-	for _, e := range slices.Concat(c.GetExporters(), other.GetExporters()) {
+	for i, e := range slices.Concat(c.GetExporters(), other.GetExporters()) {
 		keep := !seen[e.GetAddress()] && !r.isForgotten(e.GetAddress(), e.GetLastDatagram())
 		seen[e.GetAddress()] = true
-		if keep && len(merged.GetExporters()) < MaxExporters {
-			merged.Exporters = append(merged.Exporters, e)
+		if !keep || len(merged.GetExporters()) >= MaxExporters {
+			continue
 		}
+		if i >= len(c.GetExporters()) {
+			e = proto.CloneOf(e)
+			e.State = exporterState(other, e) // See exporterState for the use of this state.
+		}
+		merged.Exporters = append(merged.Exporters, e)
 	}
 	r.collectors[collectorKeyOf(c)] = merged
 }

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidegate/tidegate/internal/testing/wallclock"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -333,5 +334,70 @@ func TestPrometheusAlertsWithin90Seconds(t *testing.T) {
 	}
 	if total > 90*time.Second {
 		t.Errorf("worst-case alert delay = %s, want at most 90s", total)
+	}
+}
+
+// TestCollectorDowntimeIsNotBlamedOnExporters checks that a collector that returns after 70 s gets
+// the time to hear from its exporters, and that an exporter that was silent before stays so.
+func TestCollectorDowntimeIsNotBlamedOnExporters(t *testing.T) {
+	c := newClock()
+	r := New(c.now)
+	report := func(uptime int) {
+		restarted := healthyCollector("a")
+		restarted.Started = ago(uptime)
+		restarted.Exporters = nil
+		mustReport(t, r, restarted)
+	}
+	mustReport(t, r, healthyCollector("a"))
+	c.advance(70)
+	report(0)
+	wantSummary(t, r, Unknown)
+	c.advance(66)
+	report(66)
+	wantSummary(t, r, Lost, "exporter_silent page", "exporter_silent page")
+	c.advance(5)
+	report(0)
+	wantSummary(t, r, Lost, "exporter_silent page", "exporter_silent page")
+}
+
+// TestWallClockStepsDoNotAgeReports checks that a step of the wall clock neither fells a working
+// collector nor keeps a dead one alive, and that the status shows times on the stepped clock.
+func TestWallClockStepsDoNotAgeReports(t *testing.T) {
+	for _, step := range []time.Duration{time.Hour, -time.Hour} {
+		c := &clock{time.Now()}
+		r := New(c.now)
+		mustReport(t, r, healthyCollector("a"))
+		c.at = wallclock.Shift(c.at, step)
+		wantSummary(t, r, OK)
+		if got := r.Status(policy.NewState(), "").GetCollectors()[0].GetLastContact().AsTime(); !got.Equal(c.at) {
+			t.Errorf("after a step by %v: last contact = %v, want %v", step, got, c.at)
+		}
+		c.advance(31)
+		wantSummary(t, r, Lost, "collector_down page")
+	}
+}
+
+// TestCollectorThatLacksRouterIsNotQueried checks that a collector without one of the routers is
+// refused and raises a warning, also after the complete collector has died.
+func TestCollectorThatLacksRouterIsNotQueried(t *testing.T) {
+	c := newClock()
+	r := New(c.now)
+	s := policy.NewState()
+	partial := healthyCollector("b")
+	partial.Exporters = partial.GetExporters()[:1]
+	mustReport(t, r, healthyCollector("a"))
+	mustReport(t, r, partial)
+	wantSummary(t, r, Degraded, "exporters_divided warning")
+	if impaired, err := r.Assess(s, "flows/a"); impaired || err != nil {
+		t.Errorf("Assess(the complete collector) = %t, %v; want false and no error", impaired, err)
+	}
+	for range 2 {
+		if _, err := r.Assess(s, "flows/b"); err == nil || !strings.Contains(err.Error(), "192.0.2.2") {
+			t.Errorf("Assess(the partial collector): error = %v, want one that names 192.0.2.2", err)
+		}
+		c.advance(60)
+	}
+	if !r.Trusts(s, "flows/a") || r.Trusts(s, "other/a") {
+		t.Errorf("Trusts() = %t for a collector that has reported, and %t for one that has not; want true and false", r.Trusts(s, "flows/a"), r.Trusts(s, "other/a"))
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/internal/lib/atomicfile"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -63,6 +64,8 @@ func (r *Registry) load(path string) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	// If the file seems to be from the future, a dead collector would count as working until then.
+	shiftMemory(m, min(r.now().Sub(m.GetSentAt().AsTime()), 0))
 	r.savedAt = m.GetSentAt().AsTime()
 	for name, at := range m.GetForgotten() {
 		r.forgotten[name] = at.AsTime()
@@ -119,14 +122,25 @@ func (f *File) Run(ctx context.Context) error {
 func (f *File) save() error {
 	m := f.registry.newMemoryMessage()
 	for _, c := range f.registry.sortedCollectors() {
-		c = shallowCopy(c)
-		c.Customers = c.GetCustomers()[:min(1, len(c.GetCustomers()))]
-		c.Services = nil
-		m.Collectors = append(m.Collectors, c)
+		short := cloneWithoutCustomers(c)
+		short.Customers = c.GetCustomers()[:min(1, len(c.GetCustomers()))]
+		m.Collectors = append(m.Collectors, short)
 	}
+	shiftMemory(m, f.registry.wallLead())
 	data, err := proto.Marshal(m)
 	if err != nil {
 		return err
 	}
 	return atomicfile.Write(f.path, data)
+}
+
+// shiftMemory adds the given offset to each timestamp in m.
+func shiftMemory(m *pb.CollectorMemory, by time.Duration) {
+	m.SentAt = timestamppb.New(m.GetSentAt().AsTime().Add(by))
+	for name, at := range m.GetForgotten() {
+		m.Forgotten[name] = timestamppb.New(at.AsTime().Add(by))
+	}
+	for _, c := range m.GetCollectors() {
+		shiftTimes(c, by)
+	}
 }

@@ -55,7 +55,7 @@ func (m *Metrics) Collect(ch chan<- prometheus.Metric) {
 	}
 	kinds := []string{
 		CollectorDown, CollectorHung, NoFlows, NoCustomers, Loss, ExporterSilent, ExporterUnused, Kafka, ShardUnserved, Quarantine,
-		StaleInventory, PortCounters, Capacity, SamplingRate,
+		StaleInventory, PortCounters, Capacity, SamplingRate, ExportersDivided,
 	}
 	for _, kind := range kinds {
 		for _, severity := range []string{Page, Warning} {

@@ -72,7 +72,7 @@ func (r *Registry) readPorts(ctx context.Context, s *policy.State, poller Poller
 	for id, l := range lines {
 		if own := snmpPorts(l.customer); len(own) > 0 {
 			polled = append(polled, own...)
-			l.load, l.missingReason = sumPolledLoads(poller, own, now)
+			l.load, l.missingReason = sumPolledLoads(poller, own, r.wall())
 		}
 		l.updateFindings(now, s.ActiveCountOf(l.customer.ID) > 0, hosts[l.customer.ID])
 		lines[id] = l

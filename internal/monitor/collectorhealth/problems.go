@@ -29,17 +29,18 @@ const (
 
 // These are the kinds of detection problem.
 const (
-	CollectorDown  = "collector_down"
-	CollectorHung  = "collector_hung"
-	NoFlows        = "no_flows"
-	NoCustomers    = "no_customers"
-	StaleInventory = "stale_inventory"
-	Loss           = "loss"
-	ExporterSilent = "exporter_silent"
-	ExporterUnused = "exporter_unused"
-	Kafka          = "kafka"
-	ShardUnserved  = "shard_unserved"
-	Quarantine     = "quarantine"
+	CollectorDown    = "collector_down"
+	CollectorHung    = "collector_hung"
+	NoFlows          = "no_flows"
+	NoCustomers      = "no_customers"
+	StaleInventory   = "stale_inventory"
+	Loss             = "loss"
+	ExporterSilent   = "exporter_silent"
+	ExporterUnused   = "exporter_unused"
+	ExportersDivided = "exporters_divided"
+	Kafka            = "kafka"
+	ShardUnserved    = "shard_unserved"
+	Quarantine       = "quarantine"
 )
 
 // tolerableLoss is the fraction of lost exports below which loss-corrected rates still reveal an
@@ -71,9 +72,9 @@ func (r *Registry) evaluate(now time.Time, s *policy.State) *evaluation {
 		one := &evaluatedCollector{Collector: cloneWithoutCustomers(c), customers: c.GetCustomers(), exporters: map[string]*pb.Exporter{}}
 		one.State = r.collectorState(c, now)
 		for _, e := range one.GetExporters() {
-			e.State = Unknown
-			if one.GetState() == working {
-				e.State = exporterState(c, e)
+			e.State = exporterState(c, e)
+			if one.GetState() != working {
+				e.State = Unknown
 			}
 			if e.GetState() == silent || e.GetState() == Unknown {
 				e.FlowsPerSecond = 0
@@ -89,6 +90,7 @@ func (r *Registry) evaluate(now time.Time, s *policy.State) *evaluation {
 			j.checkExporter(c, e)
 		}
 		j.adviseFullExport(c)
+		j.checkDivision(c)
 	}
 	j.checkShards()
 	j.checkPorts()
@@ -249,7 +251,7 @@ func (j *evaluation) isExporterCovered(c *evaluatedCollector, exporter string) b
 func (j *evaluation) isCollectorCovered(c *evaluatedCollector) bool {
 	for _, e := range c.GetExporters() {
 		state := exporterState(c.Collector, e)
-		delivered := state == OK || state == lossy
+		delivered := state == OK || state == lossy || state == Unknown
 		if delivered && !j.isExporterCovered(c, e.GetAddress()) {
 			return false
 		}

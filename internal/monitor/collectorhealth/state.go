@@ -1,6 +1,7 @@
 package collectorhealth
 
 import (
+	"slices"
 	"strings"
 	"time"
 
@@ -72,13 +73,36 @@ func (r *Registry) collectorState(c *pb.Collector, now time.Time) string {
 }
 
 // exporterState returns the state of e at the time of c's last report.
+//
+// A collector's downtime is not the fault of its exporters. If a restarted collector has not yet had
+// the time to hear from e, a fault therefore counts only if the field e.State shows that it existed
+// before. Otherwise the state is Unknown.
 func exporterState(c *pb.Collector, e *pb.Exporter) string {
-	limit := silentAfter
-	if strings.HasPrefix(e.GetProtocol(), "sFlow") {
-		limit = sflowSilentAfter
-	}
+	state := exporterStateFromTimes(c, e)
+	uptime := ageAtLastReport(c, nil)
+	awaited := ageAtLastReport(c, e.GetLastDatagram()) > uptime && uptime < silenceLimit(e)
+	wasFaulty := slices.Contains([]string{silent, idle, unused, lossy}, e.GetState())
 	switch {
-	case ageAtLastReport(c, e.GetLastDatagram()) >= limit:
+	case !awaited || state == OK:
+		return state
+	case wasFaulty:
+		return e.GetState()
+	default:
+		return Unknown
+	}
+}
+
+// silenceLimit returns the time without datagrams after which e counts as silent.
+func silenceLimit(e *pb.Exporter) time.Duration {
+	if strings.HasPrefix(e.GetProtocol(), "sFlow") {
+		return sflowSilentAfter
+	}
+	return silentAfter
+}
+
+func exporterStateFromTimes(c *pb.Collector, e *pb.Exporter) string {
+	switch {
+	case ageAtLastReport(c, e.GetLastDatagram()) >= silenceLimit(e):
 		return silent
 	case conditionHasLasted(c, e.GetUnusedSince(), UnusedAfter):
 		// This case also applies if no flows are decoded because their template is missing.

@@ -39,6 +39,7 @@ func (j *evaluation) summary(m effectiveModes) *pb.DetectionSummary {
 			continue
 		}
 		out.CollectorsWorking++
+		waiting = waiting || slices.ContainsFunc(c.GetExporters(), func(e *pb.Exporter) bool { return e.GetState() == Unknown })
 		if c.GetObserve() {
 			observing++
 		}
@@ -71,7 +72,9 @@ func (r *Registry) Status(s *policy.State, customer string) *pb.GetDetectionResp
 	j := r.evaluate(r.now(), s)
 	m := j.computeModes()
 	out := &pb.GetDetectionResponse{Summary: j.summary(m)}
+	lead := r.wallLead()
 	for _, c := range j.collectors {
+		shiftTimes(c.Collector, lead)
 		out.Collectors = append(out.Collectors, c.Collector)
 	}
 	if len(j.collectors) == 0 {

@@ -57,6 +57,8 @@ type Deps struct {
 	Incidents *incident.Store
 	Analyses  Analyses // required if Incidents is set
 	Logger    *slog.Logger
+	// Now reads the wall clock. The default is time.Now.
+	Now func() time.Time
 }
 
 // Watcher polls the routers and the flow store for the inbound load of each upstream while this
@@ -72,6 +74,9 @@ type Watcher struct {
 
 // NewWatcher returns a Watcher. It does nothing until Run is called.
 func NewWatcher(deps Deps) *Watcher {
+	if deps.Now == nil {
+		deps.Now = time.Now
+	}
 	return &Watcher{deps: deps, problems: make(map[string]map[string]string)}
 }
 
@@ -101,21 +106,21 @@ func (w *Watcher) Run(ctx context.Context) error {
 	if w.deps.Routers != nil {
 		pollers.Go(func() {
 			defer w.deps.Routers.Close()
-			runPeriodically(ctx, routerPollInterval, w.pollRouters)
+			w.runPeriodically(ctx, routerPollInterval, w.pollRouters)
 		})
 	}
 	if w.deps.Store != nil {
-		pollers.Go(func() { runPeriodically(ctx, flowPollInterval, w.pollFlowStore) })
+		pollers.Go(func() { w.runPeriodically(ctx, flowPollInterval, w.pollFlowStore) })
 	}
 	if w.deps.Incidents != nil {
-		pollers.Go(func() { runPeriodically(ctx, observeInterval, w.observeCircuits) })
+		pollers.Go(func() { w.runPeriodically(ctx, observeInterval, w.observeCircuits) })
 	}
 	<-ctx.Done()
 	pollers.Wait()
 	return nil
 }
 
-func runPeriodically(ctx context.Context, every time.Duration, do func(context.Context, time.Time)) {
+func (w *Watcher) runPeriodically(ctx context.Context, every time.Duration, do func(context.Context, time.Time)) {
 	t := time.NewTicker(every)
 	defer t.Stop()
 	for {
@@ -123,7 +128,7 @@ func runPeriodically(ctx context.Context, every time.Duration, do func(context.C
 		case <-ctx.Done():
 			return
 		case <-t.C:
-			do(ctx, time.Now())
+			do(ctx, w.deps.Now())
 		}
 	}
 }
@@ -141,7 +146,7 @@ func upstreamsWithInterfaces(st *policy.State) []*inventory.Upstream {
 // files.
 func (w *Watcher) pollFlowStore(ctx context.Context, now time.Time) {
 	to := now.Add(-flowSettleDelay).Truncate(time.Minute)
-	if _, leads, _ := w.deps.Cluster.Leader(); !leads || !to.After(w.lastQueriedMinute) {
+	if _, leads, _ := w.deps.Cluster.Leader(); !leads || to.Equal(w.lastQueriedMinute) {
 		return
 	}
 	st := w.deps.Cluster.State()

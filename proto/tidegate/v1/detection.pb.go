@@ -379,8 +379,8 @@ type Advice struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The type of the advice: unused_settings, mode_overridden, modes_differ, no_collector,
 	// not_watched, no_capacity, no_policy, no_proposal_policy, high_confidence, legacy_confidence,
-	// no_router, unqualified_routers, no_alert_receiver, frozen, history_failing, missed_harm or
-	// observed_by_document.
+	// no_router, unqualified_routers, no_alert_receiver, frozen, history_failing, missed_harm,
+	// clocks_differ or observed_by_document.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// A description of the problem and its remedy, in full sentences.
 	Text string `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
@@ -446,7 +446,7 @@ type DetectionProblem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The type of the problem: collector_down, collector_hung, no_flows, no_customers, loss,
 	// exporter_silent, exporter_unused, kafka, shard_unserved, stale_inventory, quarantine,
-	// port_counters, capacity or sampling_rate.
+	// port_counters, capacity, sampling_rate or exporters_divided.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// The severity is "page" if detection has failed for some or all traffic. It is "warning" if
 	// detection still works, for example because of another collector.
@@ -1476,6 +1476,115 @@ func (x *ReportCollectorResponse) GetDefendedElsewhere() []string {
 	return nil
 }
 
+type OfferQueriesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name under which the collector reports. Only the first message has it.
+	Collector string `protobuf:"bytes,1,opt,name=collector,proto3" json:"collector,omitempty"`
+	// A host that the certificate of the query API names, or empty if that API does not use TLS. Only
+	// the first message has it.
+	TlsHost string `protobuf:"bytes,2,opt,name=tls_host,json=tlsHost,proto3" json:"tls_host,omitempty"`
+	// The next bytes from the collector. The first message has none.
+	Data          []byte `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OfferQueriesRequest) Reset() {
+	*x = OfferQueriesRequest{}
+	mi := &file_tidegate_v1_detection_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OfferQueriesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OfferQueriesRequest) ProtoMessage() {}
+
+func (x *OfferQueriesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_detection_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OfferQueriesRequest.ProtoReflect.Descriptor instead.
+func (*OfferQueriesRequest) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *OfferQueriesRequest) GetCollector() string {
+	if x != nil {
+		return x.Collector
+	}
+	return ""
+}
+
+func (x *OfferQueriesRequest) GetTlsHost() string {
+	if x != nil {
+		return x.TlsHost
+	}
+	return ""
+}
+
+func (x *OfferQueriesRequest) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+type OfferQueriesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The next bytes from the node.
+	Data          []byte `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OfferQueriesResponse) Reset() {
+	*x = OfferQueriesResponse{}
+	mi := &file_tidegate_v1_detection_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OfferQueriesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OfferQueriesResponse) ProtoMessage() {}
+
+func (x *OfferQueriesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_detection_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OfferQueriesResponse.ProtoReflect.Descriptor instead.
+func (*OfferQueriesResponse) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *OfferQueriesResponse) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
 type ForgetCollectorRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name of a collector, or the address of an exporter.
@@ -1486,7 +1595,7 @@ type ForgetCollectorRequest struct {
 
 func (x *ForgetCollectorRequest) Reset() {
 	*x = ForgetCollectorRequest{}
-	mi := &file_tidegate_v1_detection_proto_msgTypes[13]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1498,7 +1607,7 @@ func (x *ForgetCollectorRequest) String() string {
 func (*ForgetCollectorRequest) ProtoMessage() {}
 
 func (x *ForgetCollectorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_detection_proto_msgTypes[13]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1511,7 +1620,7 @@ func (x *ForgetCollectorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCollectorRequest.ProtoReflect.Descriptor instead.
 func (*ForgetCollectorRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{13}
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ForgetCollectorRequest) GetName() string {
@@ -1530,7 +1639,7 @@ type ForgetCollectorResponse struct {
 
 func (x *ForgetCollectorResponse) Reset() {
 	*x = ForgetCollectorResponse{}
-	mi := &file_tidegate_v1_detection_proto_msgTypes[14]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1542,7 +1651,7 @@ func (x *ForgetCollectorResponse) String() string {
 func (*ForgetCollectorResponse) ProtoMessage() {}
 
 func (x *ForgetCollectorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_detection_proto_msgTypes[14]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1555,7 +1664,7 @@ func (x *ForgetCollectorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCollectorResponse.ProtoReflect.Descriptor instead.
 func (*ForgetCollectorResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{14}
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ForgetCollectorResponse) GetText() string {
@@ -1580,7 +1689,7 @@ type CollectorMemory struct {
 
 func (x *CollectorMemory) Reset() {
 	*x = CollectorMemory{}
-	mi := &file_tidegate_v1_detection_proto_msgTypes[15]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1592,7 +1701,7 @@ func (x *CollectorMemory) String() string {
 func (*CollectorMemory) ProtoMessage() {}
 
 func (x *CollectorMemory) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_detection_proto_msgTypes[15]
+	mi := &file_tidegate_v1_detection_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1605,7 +1714,7 @@ func (x *CollectorMemory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CollectorMemory.ProtoReflect.Descriptor instead.
 func (*CollectorMemory) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{15}
+	return file_tidegate_v1_detection_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *CollectorMemory) GetSentAt() *timestamppb.Timestamp {
@@ -1777,7 +1886,13 @@ const file_tidegate_v1_detection_proto_rawDesc = "" +
 	"\n" +
 	"PortsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
-	"\x05value\x18\x02 \x01(\v2\x15.tidegate.v1.PortLoadR\x05value:\x028\x01\",\n" +
+	"\x05value\x18\x02 \x01(\v2\x15.tidegate.v1.PortLoadR\x05value:\x028\x01\"b\n" +
+	"\x13OfferQueriesRequest\x12\x1c\n" +
+	"\tcollector\x18\x01 \x01(\tR\tcollector\x12\x19\n" +
+	"\btls_host\x18\x02 \x01(\tR\atlsHost\x12\x12\n" +
+	"\x04data\x18\x03 \x01(\fR\x04data\"*\n" +
+	"\x14OfferQueriesResponse\x12\x12\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\",\n" +
 	"\x16ForgetCollectorRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"-\n" +
 	"\x17ForgetCollectorResponse\x12\x12\n" +
@@ -1790,10 +1905,11 @@ const file_tidegate_v1_detection_proto_rawDesc = "" +
 	"\tforgotten\x18\x03 \x03(\v2+.tidegate.v1.CollectorMemory.ForgottenEntryR\tforgotten\x1aX\n" +
 	"\x0eForgottenEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x120\n" +
-	"\x05value\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05value:\x028\x012\xa3\x02\n" +
+	"\x05value\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05value:\x028\x012\xfc\x02\n" +
 	"\x10DetectionService\x12S\n" +
 	"\fGetDetection\x12 .tidegate.v1.GetDetectionRequest\x1a!.tidegate.v1.GetDetectionResponse\x12\\\n" +
-	"\x0fReportCollector\x12#.tidegate.v1.ReportCollectorRequest\x1a$.tidegate.v1.ReportCollectorResponse\x12\\\n" +
+	"\x0fReportCollector\x12#.tidegate.v1.ReportCollectorRequest\x1a$.tidegate.v1.ReportCollectorResponse\x12W\n" +
+	"\fOfferQueries\x12 .tidegate.v1.OfferQueriesRequest\x1a!.tidegate.v1.OfferQueriesResponse(\x010\x01\x12\\\n" +
 	"\x0fForgetCollector\x12#.tidegate.v1.ForgetCollectorRequest\x1a$.tidegate.v1.ForgetCollectorResponseB;Z9github.com/tidegate/tidegate/proto/tidegate/v1;tidegatev1b\x06proto3"
 
 var (
@@ -1808,7 +1924,7 @@ func file_tidegate_v1_detection_proto_rawDescGZIP() []byte {
 	return file_tidegate_v1_detection_proto_rawDescData
 }
 
-var file_tidegate_v1_detection_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_tidegate_v1_detection_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_tidegate_v1_detection_proto_goTypes = []any{
 	(*GetDetectionRequest)(nil),     // 0: tidegate.v1.GetDetectionRequest
 	(*GetDetectionResponse)(nil),    // 1: tidegate.v1.GetDetectionResponse
@@ -1823,61 +1939,65 @@ var file_tidegate_v1_detection_proto_goTypes = []any{
 	(*PortLoad)(nil),                // 10: tidegate.v1.PortLoad
 	(*ReportCollectorRequest)(nil),  // 11: tidegate.v1.ReportCollectorRequest
 	(*ReportCollectorResponse)(nil), // 12: tidegate.v1.ReportCollectorResponse
-	(*ForgetCollectorRequest)(nil),  // 13: tidegate.v1.ForgetCollectorRequest
-	(*ForgetCollectorResponse)(nil), // 14: tidegate.v1.ForgetCollectorResponse
-	(*CollectorMemory)(nil),         // 15: tidegate.v1.CollectorMemory
-	nil,                             // 16: tidegate.v1.ReportCollectorResponse.PortsEntry
-	nil,                             // 17: tidegate.v1.CollectorMemory.ForgottenEntry
-	(*ReadInfo)(nil),                // 18: tidegate.v1.ReadInfo
-	(*timestamppb.Timestamp)(nil),   // 19: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),     // 20: google.protobuf.Duration
-	(*Line)(nil),                    // 21: tidegate.v1.Line
+	(*OfferQueriesRequest)(nil),     // 13: tidegate.v1.OfferQueriesRequest
+	(*OfferQueriesResponse)(nil),    // 14: tidegate.v1.OfferQueriesResponse
+	(*ForgetCollectorRequest)(nil),  // 15: tidegate.v1.ForgetCollectorRequest
+	(*ForgetCollectorResponse)(nil), // 16: tidegate.v1.ForgetCollectorResponse
+	(*CollectorMemory)(nil),         // 17: tidegate.v1.CollectorMemory
+	nil,                             // 18: tidegate.v1.ReportCollectorResponse.PortsEntry
+	nil,                             // 19: tidegate.v1.CollectorMemory.ForgottenEntry
+	(*ReadInfo)(nil),                // 20: tidegate.v1.ReadInfo
+	(*timestamppb.Timestamp)(nil),   // 21: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),     // 22: google.protobuf.Duration
+	(*Line)(nil),                    // 23: tidegate.v1.Line
 }
 var file_tidegate_v1_detection_proto_depIdxs = []int32{
 	3,  // 0: tidegate.v1.GetDetectionResponse.summary:type_name -> tidegate.v1.DetectionSummary
 	6,  // 1: tidegate.v1.GetDetectionResponse.collectors:type_name -> tidegate.v1.Collector
 	9,  // 2: tidegate.v1.GetDetectionResponse.customers:type_name -> tidegate.v1.CustomerDetection
-	18, // 3: tidegate.v1.GetDetectionResponse.read:type_name -> tidegate.v1.ReadInfo
+	20, // 3: tidegate.v1.GetDetectionResponse.read:type_name -> tidegate.v1.ReadInfo
 	2,  // 4: tidegate.v1.GetDetectionResponse.unmeasured:type_name -> tidegate.v1.UnmeasuredLines
 	5,  // 5: tidegate.v1.DetectionSummary.problems:type_name -> tidegate.v1.DetectionProblem
 	4,  // 6: tidegate.v1.DetectionSummary.warnings:type_name -> tidegate.v1.Advice
-	19, // 7: tidegate.v1.Collector.last_contact:type_name -> google.protobuf.Timestamp
-	19, // 8: tidegate.v1.Collector.started:type_name -> google.protobuf.Timestamp
-	19, // 9: tidegate.v1.Collector.last_tick:type_name -> google.protobuf.Timestamp
-	19, // 10: tidegate.v1.Collector.lossy_since:type_name -> google.protobuf.Timestamp
+	21, // 7: tidegate.v1.Collector.last_contact:type_name -> google.protobuf.Timestamp
+	21, // 8: tidegate.v1.Collector.started:type_name -> google.protobuf.Timestamp
+	21, // 9: tidegate.v1.Collector.last_tick:type_name -> google.protobuf.Timestamp
+	21, // 10: tidegate.v1.Collector.lossy_since:type_name -> google.protobuf.Timestamp
 	8,  // 11: tidegate.v1.Collector.exporters:type_name -> tidegate.v1.Exporter
 	9,  // 12: tidegate.v1.Collector.customers:type_name -> tidegate.v1.CustomerDetection
-	20, // 13: tidegate.v1.Collector.kafka_lag:type_name -> google.protobuf.Duration
+	22, // 13: tidegate.v1.Collector.kafka_lag:type_name -> google.protobuf.Duration
 	7,  // 14: tidegate.v1.Collector.services:type_name -> tidegate.v1.ZoneServices
-	19, // 15: tidegate.v1.Collector.inventory_confirmed:type_name -> google.protobuf.Timestamp
-	19, // 16: tidegate.v1.Exporter.last_datagram:type_name -> google.protobuf.Timestamp
-	19, // 17: tidegate.v1.Exporter.last_flow:type_name -> google.protobuf.Timestamp
-	20, // 18: tidegate.v1.Exporter.active_timeout:type_name -> google.protobuf.Duration
-	20, // 19: tidegate.v1.Exporter.inactive_timeout:type_name -> google.protobuf.Duration
-	20, // 20: tidegate.v1.Exporter.longest_flow:type_name -> google.protobuf.Duration
-	19, // 21: tidegate.v1.Exporter.unused_since:type_name -> google.protobuf.Timestamp
-	19, // 22: tidegate.v1.Exporter.lossy_since:type_name -> google.protobuf.Timestamp
+	21, // 15: tidegate.v1.Collector.inventory_confirmed:type_name -> google.protobuf.Timestamp
+	21, // 16: tidegate.v1.Exporter.last_datagram:type_name -> google.protobuf.Timestamp
+	21, // 17: tidegate.v1.Exporter.last_flow:type_name -> google.protobuf.Timestamp
+	22, // 18: tidegate.v1.Exporter.active_timeout:type_name -> google.protobuf.Duration
+	22, // 19: tidegate.v1.Exporter.inactive_timeout:type_name -> google.protobuf.Duration
+	22, // 20: tidegate.v1.Exporter.longest_flow:type_name -> google.protobuf.Duration
+	21, // 21: tidegate.v1.Exporter.unused_since:type_name -> google.protobuf.Timestamp
+	21, // 22: tidegate.v1.Exporter.lossy_since:type_name -> google.protobuf.Timestamp
 	10, // 23: tidegate.v1.CustomerDetection.port:type_name -> tidegate.v1.PortLoad
-	21, // 24: tidegate.v1.CustomerDetection.line:type_name -> tidegate.v1.Line
-	20, // 25: tidegate.v1.PortLoad.interval:type_name -> google.protobuf.Duration
-	20, // 26: tidegate.v1.PortLoad.age:type_name -> google.protobuf.Duration
+	23, // 24: tidegate.v1.CustomerDetection.line:type_name -> tidegate.v1.Line
+	22, // 25: tidegate.v1.PortLoad.interval:type_name -> google.protobuf.Duration
+	22, // 26: tidegate.v1.PortLoad.age:type_name -> google.protobuf.Duration
 	6,  // 27: tidegate.v1.ReportCollectorRequest.collector:type_name -> tidegate.v1.Collector
-	19, // 28: tidegate.v1.ReportCollectorRequest.sent_at:type_name -> google.protobuf.Timestamp
+	21, // 28: tidegate.v1.ReportCollectorRequest.sent_at:type_name -> google.protobuf.Timestamp
 	7,  // 29: tidegate.v1.ReportCollectorResponse.services:type_name -> tidegate.v1.ZoneServices
-	16, // 30: tidegate.v1.ReportCollectorResponse.ports:type_name -> tidegate.v1.ReportCollectorResponse.PortsEntry
-	19, // 31: tidegate.v1.CollectorMemory.sent_at:type_name -> google.protobuf.Timestamp
+	18, // 30: tidegate.v1.ReportCollectorResponse.ports:type_name -> tidegate.v1.ReportCollectorResponse.PortsEntry
+	21, // 31: tidegate.v1.CollectorMemory.sent_at:type_name -> google.protobuf.Timestamp
 	6,  // 32: tidegate.v1.CollectorMemory.collectors:type_name -> tidegate.v1.Collector
-	17, // 33: tidegate.v1.CollectorMemory.forgotten:type_name -> tidegate.v1.CollectorMemory.ForgottenEntry
+	19, // 33: tidegate.v1.CollectorMemory.forgotten:type_name -> tidegate.v1.CollectorMemory.ForgottenEntry
 	10, // 34: tidegate.v1.ReportCollectorResponse.PortsEntry.value:type_name -> tidegate.v1.PortLoad
-	19, // 35: tidegate.v1.CollectorMemory.ForgottenEntry.value:type_name -> google.protobuf.Timestamp
+	21, // 35: tidegate.v1.CollectorMemory.ForgottenEntry.value:type_name -> google.protobuf.Timestamp
 	0,  // 36: tidegate.v1.DetectionService.GetDetection:input_type -> tidegate.v1.GetDetectionRequest
 	11, // 37: tidegate.v1.DetectionService.ReportCollector:input_type -> tidegate.v1.ReportCollectorRequest
-	13, // 38: tidegate.v1.DetectionService.ForgetCollector:input_type -> tidegate.v1.ForgetCollectorRequest
-	1,  // 39: tidegate.v1.DetectionService.GetDetection:output_type -> tidegate.v1.GetDetectionResponse
-	12, // 40: tidegate.v1.DetectionService.ReportCollector:output_type -> tidegate.v1.ReportCollectorResponse
-	14, // 41: tidegate.v1.DetectionService.ForgetCollector:output_type -> tidegate.v1.ForgetCollectorResponse
-	39, // [39:42] is the sub-list for method output_type
-	36, // [36:39] is the sub-list for method input_type
+	13, // 38: tidegate.v1.DetectionService.OfferQueries:input_type -> tidegate.v1.OfferQueriesRequest
+	15, // 39: tidegate.v1.DetectionService.ForgetCollector:input_type -> tidegate.v1.ForgetCollectorRequest
+	1,  // 40: tidegate.v1.DetectionService.GetDetection:output_type -> tidegate.v1.GetDetectionResponse
+	12, // 41: tidegate.v1.DetectionService.ReportCollector:output_type -> tidegate.v1.ReportCollectorResponse
+	14, // 42: tidegate.v1.DetectionService.OfferQueries:output_type -> tidegate.v1.OfferQueriesResponse
+	16, // 43: tidegate.v1.DetectionService.ForgetCollector:output_type -> tidegate.v1.ForgetCollectorResponse
+	40, // [40:44] is the sub-list for method output_type
+	36, // [36:40] is the sub-list for method input_type
 	36, // [36:36] is the sub-list for extension type_name
 	36, // [36:36] is the sub-list for extension extendee
 	0,  // [0:36] is the sub-list for field type_name
@@ -1900,7 +2020,7 @@ func file_tidegate_v1_detection_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidegate_v1_detection_proto_rawDesc), len(file_tidegate_v1_detection_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   18,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

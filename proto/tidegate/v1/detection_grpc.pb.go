@@ -21,6 +21,7 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	DetectionService_GetDetection_FullMethodName    = "/tidegate.v1.DetectionService/GetDetection"
 	DetectionService_ReportCollector_FullMethodName = "/tidegate.v1.DetectionService/ReportCollector"
+	DetectionService_OfferQueries_FullMethodName    = "/tidegate.v1.DetectionService/OfferQueries"
 	DetectionService_ForgetCollector_FullMethodName = "/tidegate.v1.DetectionService/ForgetCollector"
 )
 
@@ -36,6 +37,10 @@ type DetectionServiceClient interface {
 	GetDetection(ctx context.Context, in *GetDetectionRequest, opts ...grpc.CallOption) (*GetDetectionResponse, error)
 	// ReportCollector receives a collector's state. Each collector calls it every 5 seconds.
 	ReportCollector(ctx context.Context, in *ReportCollectorRequest, opts ...grpc.CallOption) (*ReportCollectorResponse, error)
+	// OfferQueries carries one connection to the collector's query API, so that the node can query a
+	// collector whose address it does not know or cannot reach. Each collector keeps one call open to
+	// each node. The protocol within the stream is private to tidegate.
+	OfferQueries(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[OfferQueriesRequest, OfferQueriesResponse], error)
 	// ForgetCollector stops the alerts about a retired collector or exporter. Monitoring resumes if
 	// it sends data again.
 	ForgetCollector(ctx context.Context, in *ForgetCollectorRequest, opts ...grpc.CallOption) (*ForgetCollectorResponse, error)
@@ -69,6 +74,19 @@ func (c *detectionServiceClient) ReportCollector(ctx context.Context, in *Report
 	return out, nil
 }
 
+func (c *detectionServiceClient) OfferQueries(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[OfferQueriesRequest, OfferQueriesResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &DetectionService_ServiceDesc.Streams[0], DetectionService_OfferQueries_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[OfferQueriesRequest, OfferQueriesResponse]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type DetectionService_OfferQueriesClient = grpc.BidiStreamingClient[OfferQueriesRequest, OfferQueriesResponse]
+
 func (c *detectionServiceClient) ForgetCollector(ctx context.Context, in *ForgetCollectorRequest, opts ...grpc.CallOption) (*ForgetCollectorResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ForgetCollectorResponse)
@@ -91,6 +109,10 @@ type DetectionServiceServer interface {
 	GetDetection(context.Context, *GetDetectionRequest) (*GetDetectionResponse, error)
 	// ReportCollector receives a collector's state. Each collector calls it every 5 seconds.
 	ReportCollector(context.Context, *ReportCollectorRequest) (*ReportCollectorResponse, error)
+	// OfferQueries carries one connection to the collector's query API, so that the node can query a
+	// collector whose address it does not know or cannot reach. Each collector keeps one call open to
+	// each node. The protocol within the stream is private to tidegate.
+	OfferQueries(grpc.BidiStreamingServer[OfferQueriesRequest, OfferQueriesResponse]) error
 	// ForgetCollector stops the alerts about a retired collector or exporter. Monitoring resumes if
 	// it sends data again.
 	ForgetCollector(context.Context, *ForgetCollectorRequest) (*ForgetCollectorResponse, error)
@@ -109,6 +131,9 @@ func (UnimplementedDetectionServiceServer) GetDetection(context.Context, *GetDet
 }
 func (UnimplementedDetectionServiceServer) ReportCollector(context.Context, *ReportCollectorRequest) (*ReportCollectorResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReportCollector not implemented")
+}
+func (UnimplementedDetectionServiceServer) OfferQueries(grpc.BidiStreamingServer[OfferQueriesRequest, OfferQueriesResponse]) error {
+	return status.Error(codes.Unimplemented, "method OfferQueries not implemented")
 }
 func (UnimplementedDetectionServiceServer) ForgetCollector(context.Context, *ForgetCollectorRequest) (*ForgetCollectorResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ForgetCollector not implemented")
@@ -170,6 +195,13 @@ func _DetectionService_ReportCollector_Handler(srv interface{}, ctx context.Cont
 	return interceptor(ctx, in, info, handler)
 }
 
+func _DetectionService_OfferQueries_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(DetectionServiceServer).OfferQueries(&grpc.GenericServerStream[OfferQueriesRequest, OfferQueriesResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type DetectionService_OfferQueriesServer = grpc.BidiStreamingServer[OfferQueriesRequest, OfferQueriesResponse]
+
 func _DetectionService_ForgetCollector_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ForgetCollectorRequest)
 	if err := dec(in); err != nil {
@@ -208,6 +240,13 @@ var DetectionService_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _DetectionService_ForgetCollector_Handler,
 		},
 	},
-	Streams:  []grpc.StreamDesc{},
+	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "OfferQueries",
+			Handler:       _DetectionService_OfferQueries_Handler,
+			ServerStreams: true,
+			ClientStreams: true,
+		},
+	},
 	Metadata: "tidegate/v1/detection.proto",
 }

@@ -254,8 +254,10 @@ func (*CheckpointsRequest) Descriptor() ([]byte, []int) {
 }
 
 type CheckpointsResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Checkpoints   []*Checkpoint          `protobuf:"bytes,1,rep,name=checkpoints,proto3" json:"checkpoints,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Checkpoints []*Checkpoint          `protobuf:"bytes,1,rep,name=checkpoints,proto3" json:"checkpoints,omitempty"`
+	// The current time on the responding node's wall clock. Nodes of cluster level 8 do not set it.
+	Now           *timestamppb.Timestamp `protobuf:"bytes,20,opt,name=now,proto3" json:"now,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -293,6 +295,13 @@ func (*CheckpointsResponse) Descriptor() ([]byte, []int) {
 func (x *CheckpointsResponse) GetCheckpoints() []*Checkpoint {
 	if x != nil {
 		return x.Checkpoints
+	}
+	return nil
+}
+
+func (x *CheckpointsResponse) GetNow() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Now
 	}
 	return nil
 }
@@ -853,6 +862,7 @@ type ShareTrafficRequest struct {
 	// As in ListAttacksResponse; with whole only.
 	Unchecked string `protobuf:"bytes,13,opt,name=unchecked,proto3" json:"unchecked,omitempty"`
 	// The routers that lack the rules of a mitigation. With mitigation 0, no router has a session.
+	// With the highest possible ID, the named router has none.
 	Lacking []*UnreachedMitigation `protobuf:"bytes,70,rep,name=lacking,proto3" json:"lacking,omitempty"`
 	// Incident.paged_for, by the keys of incidents.
 	IncidentPages map[string]IncidentNeed `protobuf:"bytes,71,rep,name=incident_pages,json=incidentPages,proto3" json:"incident_pages,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value,enum=tidegate.v1.IncidentNeed"`
@@ -1945,9 +1955,10 @@ const file_tidegate_v1_member_proto_rawDesc = "" +
 	"\x0fcounter_sources\x18\xa3\x01 \x03(\v2\x1a.tidegate.v1.CounterSourceR\x0ecounterSources\x12\x17\n" +
 	"\x06leader\x18\xd2\x01 \x01(\tR\x06leader\x12\x13\n" +
 	"\x04term\x18\xd3\x01 \x01(\x04R\x04term\"\x14\n" +
-	"\x12CheckpointsRequest\"P\n" +
+	"\x12CheckpointsRequest\"~\n" +
 	"\x13CheckpointsResponse\x129\n" +
-	"\vcheckpoints\x18\x01 \x03(\v2\x17.tidegate.v1.CheckpointR\vcheckpoints\":\n" +
+	"\vcheckpoints\x18\x01 \x03(\v2\x17.tidegate.v1.CheckpointR\vcheckpoints\x12,\n" +
+	"\x03now\x18\x14 \x01(\v2\x1a.google.protobuf.TimestampR\x03now\":\n" +
 	"\n" +
 	"Checkpoint\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x16\n" +
@@ -2152,9 +2163,9 @@ var file_tidegate_v1_member_proto_goTypes = []any{
 	(*SpeakerStatus)(nil),          // 30: tidegate.v1.SpeakerStatus
 	(*RouterReport)(nil),           // 31: tidegate.v1.RouterReport
 	(*CounterSource)(nil),          // 32: tidegate.v1.CounterSource
-	(*UnconfirmedSession)(nil),     // 33: tidegate.v1.UnconfirmedSession
-	(*durationpb.Duration)(nil),    // 34: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),  // 35: google.protobuf.Timestamp
+	(*timestamppb.Timestamp)(nil),  // 33: google.protobuf.Timestamp
+	(*UnconfirmedSession)(nil),     // 34: tidegate.v1.UnconfirmedSession
+	(*durationpb.Duration)(nil),    // 35: google.protobuf.Duration
 	(*Attack)(nil),                 // 36: tidegate.v1.Attack
 	(*MitigationEffect)(nil),       // 37: tidegate.v1.MitigationEffect
 	(*Harm)(nil),                   // 38: tidegate.v1.Harm
@@ -2173,62 +2184,63 @@ var file_tidegate_v1_member_proto_depIdxs = []int32{
 	31, // 3: tidegate.v1.LocalStatusResponse.incomplete_evidence:type_name -> tidegate.v1.RouterReport
 	32, // 4: tidegate.v1.LocalStatusResponse.counter_sources:type_name -> tidegate.v1.CounterSource
 	4,  // 5: tidegate.v1.CheckpointsResponse.checkpoints:type_name -> tidegate.v1.Checkpoint
-	33, // 6: tidegate.v1.WantedRoutesRequest.unconfirmed:type_name -> tidegate.v1.UnconfirmedSession
-	11, // 7: tidegate.v1.WantedRoutesResponse.routes:type_name -> tidegate.v1.WantedRoute
-	34, // 8: tidegate.v1.WantedRoute.remaining:type_name -> google.protobuf.Duration
-	24, // 9: tidegate.v1.WantedRoute.withheld:type_name -> tidegate.v1.WantedRoute.Withheld
-	35, // 10: tidegate.v1.ShareTrafficRequest.at:type_name -> google.protobuf.Timestamp
-	14, // 11: tidegate.v1.ShareTrafficRequest.attacks:type_name -> tidegate.v1.ReportedAttack
-	36, // 12: tidegate.v1.ShareTrafficRequest.ended:type_name -> tidegate.v1.Attack
-	15, // 13: tidegate.v1.ShareTrafficRequest.sums:type_name -> tidegate.v1.TrafficSum
-	13, // 14: tidegate.v1.ShareTrafficRequest.unreached:type_name -> tidegate.v1.UnreachedMitigation
-	37, // 15: tidegate.v1.ShareTrafficRequest.effects:type_name -> tidegate.v1.MitigationEffect
-	25, // 16: tidegate.v1.ShareTrafficRequest.incidents:type_name -> tidegate.v1.ShareTrafficRequest.IncidentsEntry
-	38, // 17: tidegate.v1.ShareTrafficRequest.harmed:type_name -> tidegate.v1.Harm
-	26, // 18: tidegate.v1.ShareTrafficRequest.incident_groups:type_name -> tidegate.v1.ShareTrafficRequest.IncidentGroupsEntry
-	13, // 19: tidegate.v1.ShareTrafficRequest.lacking:type_name -> tidegate.v1.UnreachedMitigation
-	27, // 20: tidegate.v1.ShareTrafficRequest.incident_pages:type_name -> tidegate.v1.ShareTrafficRequest.IncidentPagesEntry
-	39, // 21: tidegate.v1.ShareTrafficRequest.circuits:type_name -> tidegate.v1.Incident
-	39, // 22: tidegate.v1.ShareTrafficRequest.records:type_name -> tidegate.v1.Incident
-	35, // 23: tidegate.v1.UnreachedMitigation.since:type_name -> google.protobuf.Timestamp
-	36, // 24: tidegate.v1.ReportedAttack.attack:type_name -> tidegate.v1.Attack
-	40, // 25: tidegate.v1.ReportedAttack.verdict:type_name -> tidegate.v1.VerdictKind
-	35, // 26: tidegate.v1.ReportedAttack.measured:type_name -> google.protobuf.Timestamp
-	41, // 27: tidegate.v1.TrafficSum.point:type_name -> tidegate.v1.TrafficPoint
-	17, // 28: tidegate.v1.ShareTrafficResponse.counts:type_name -> tidegate.v1.MitigationCount
-	42, // 29: tidegate.v1.SyncCollectorsRequest.known:type_name -> tidegate.v1.CollectorMemory
-	42, // 30: tidegate.v1.SyncCollectorsResponse.newer:type_name -> tidegate.v1.CollectorMemory
-	43, // 31: tidegate.v1.SyncCollectorsResponse.probes:type_name -> tidegate.v1.ProbeMemory
-	35, // 32: tidegate.v1.SyncHistoryRequest.since:type_name -> google.protobuf.Timestamp
-	22, // 33: tidegate.v1.SyncHistoryResponse.entries:type_name -> tidegate.v1.HistoryEntry
-	28, // 34: tidegate.v1.SyncHistoryResponse.digests:type_name -> tidegate.v1.SyncHistoryResponse.DigestsEntry
-	39, // 35: tidegate.v1.HistoryEntry.incident:type_name -> tidegate.v1.Incident
-	23, // 36: tidegate.v1.HistoryEntry.mitigation:type_name -> tidegate.v1.MitigationHistory
-	35, // 37: tidegate.v1.MitigationHistory.created:type_name -> google.protobuf.Timestamp
-	35, // 38: tidegate.v1.MitigationHistory.last:type_name -> google.protobuf.Timestamp
-	44, // 39: tidegate.v1.MitigationHistory.traffic:type_name -> tidegate.v1.GetTrafficResponse
-	45, // 40: tidegate.v1.ShareTrafficRequest.IncidentPagesEntry.value:type_name -> tidegate.v1.IncidentNeed
-	0,  // 41: tidegate.v1.MemberService.LocalStatus:input_type -> tidegate.v1.LocalStatusRequest
-	2,  // 42: tidegate.v1.MemberService.Checkpoints:input_type -> tidegate.v1.CheckpointsRequest
-	5,  // 43: tidegate.v1.MemberService.ConvictRule:input_type -> tidegate.v1.ConvictRuleRequest
-	7,  // 44: tidegate.v1.MemberService.ReportCanary:input_type -> tidegate.v1.ReportCanaryRequest
-	9,  // 45: tidegate.v1.MemberService.WantedRoutes:input_type -> tidegate.v1.WantedRoutesRequest
-	12, // 46: tidegate.v1.MemberService.ShareTraffic:input_type -> tidegate.v1.ShareTrafficRequest
-	18, // 47: tidegate.v1.MemberService.SyncCollectors:input_type -> tidegate.v1.SyncCollectorsRequest
-	20, // 48: tidegate.v1.HistoryService.SyncHistory:input_type -> tidegate.v1.SyncHistoryRequest
-	1,  // 49: tidegate.v1.MemberService.LocalStatus:output_type -> tidegate.v1.LocalStatusResponse
-	3,  // 50: tidegate.v1.MemberService.Checkpoints:output_type -> tidegate.v1.CheckpointsResponse
-	6,  // 51: tidegate.v1.MemberService.ConvictRule:output_type -> tidegate.v1.ConvictRuleResponse
-	8,  // 52: tidegate.v1.MemberService.ReportCanary:output_type -> tidegate.v1.ReportCanaryResponse
-	10, // 53: tidegate.v1.MemberService.WantedRoutes:output_type -> tidegate.v1.WantedRoutesResponse
-	16, // 54: tidegate.v1.MemberService.ShareTraffic:output_type -> tidegate.v1.ShareTrafficResponse
-	19, // 55: tidegate.v1.MemberService.SyncCollectors:output_type -> tidegate.v1.SyncCollectorsResponse
-	21, // 56: tidegate.v1.HistoryService.SyncHistory:output_type -> tidegate.v1.SyncHistoryResponse
-	49, // [49:57] is the sub-list for method output_type
-	41, // [41:49] is the sub-list for method input_type
-	41, // [41:41] is the sub-list for extension type_name
-	41, // [41:41] is the sub-list for extension extendee
-	0,  // [0:41] is the sub-list for field type_name
+	33, // 6: tidegate.v1.CheckpointsResponse.now:type_name -> google.protobuf.Timestamp
+	34, // 7: tidegate.v1.WantedRoutesRequest.unconfirmed:type_name -> tidegate.v1.UnconfirmedSession
+	11, // 8: tidegate.v1.WantedRoutesResponse.routes:type_name -> tidegate.v1.WantedRoute
+	35, // 9: tidegate.v1.WantedRoute.remaining:type_name -> google.protobuf.Duration
+	24, // 10: tidegate.v1.WantedRoute.withheld:type_name -> tidegate.v1.WantedRoute.Withheld
+	33, // 11: tidegate.v1.ShareTrafficRequest.at:type_name -> google.protobuf.Timestamp
+	14, // 12: tidegate.v1.ShareTrafficRequest.attacks:type_name -> tidegate.v1.ReportedAttack
+	36, // 13: tidegate.v1.ShareTrafficRequest.ended:type_name -> tidegate.v1.Attack
+	15, // 14: tidegate.v1.ShareTrafficRequest.sums:type_name -> tidegate.v1.TrafficSum
+	13, // 15: tidegate.v1.ShareTrafficRequest.unreached:type_name -> tidegate.v1.UnreachedMitigation
+	37, // 16: tidegate.v1.ShareTrafficRequest.effects:type_name -> tidegate.v1.MitigationEffect
+	25, // 17: tidegate.v1.ShareTrafficRequest.incidents:type_name -> tidegate.v1.ShareTrafficRequest.IncidentsEntry
+	38, // 18: tidegate.v1.ShareTrafficRequest.harmed:type_name -> tidegate.v1.Harm
+	26, // 19: tidegate.v1.ShareTrafficRequest.incident_groups:type_name -> tidegate.v1.ShareTrafficRequest.IncidentGroupsEntry
+	13, // 20: tidegate.v1.ShareTrafficRequest.lacking:type_name -> tidegate.v1.UnreachedMitigation
+	27, // 21: tidegate.v1.ShareTrafficRequest.incident_pages:type_name -> tidegate.v1.ShareTrafficRequest.IncidentPagesEntry
+	39, // 22: tidegate.v1.ShareTrafficRequest.circuits:type_name -> tidegate.v1.Incident
+	39, // 23: tidegate.v1.ShareTrafficRequest.records:type_name -> tidegate.v1.Incident
+	33, // 24: tidegate.v1.UnreachedMitigation.since:type_name -> google.protobuf.Timestamp
+	36, // 25: tidegate.v1.ReportedAttack.attack:type_name -> tidegate.v1.Attack
+	40, // 26: tidegate.v1.ReportedAttack.verdict:type_name -> tidegate.v1.VerdictKind
+	33, // 27: tidegate.v1.ReportedAttack.measured:type_name -> google.protobuf.Timestamp
+	41, // 28: tidegate.v1.TrafficSum.point:type_name -> tidegate.v1.TrafficPoint
+	17, // 29: tidegate.v1.ShareTrafficResponse.counts:type_name -> tidegate.v1.MitigationCount
+	42, // 30: tidegate.v1.SyncCollectorsRequest.known:type_name -> tidegate.v1.CollectorMemory
+	42, // 31: tidegate.v1.SyncCollectorsResponse.newer:type_name -> tidegate.v1.CollectorMemory
+	43, // 32: tidegate.v1.SyncCollectorsResponse.probes:type_name -> tidegate.v1.ProbeMemory
+	33, // 33: tidegate.v1.SyncHistoryRequest.since:type_name -> google.protobuf.Timestamp
+	22, // 34: tidegate.v1.SyncHistoryResponse.entries:type_name -> tidegate.v1.HistoryEntry
+	28, // 35: tidegate.v1.SyncHistoryResponse.digests:type_name -> tidegate.v1.SyncHistoryResponse.DigestsEntry
+	39, // 36: tidegate.v1.HistoryEntry.incident:type_name -> tidegate.v1.Incident
+	23, // 37: tidegate.v1.HistoryEntry.mitigation:type_name -> tidegate.v1.MitigationHistory
+	33, // 38: tidegate.v1.MitigationHistory.created:type_name -> google.protobuf.Timestamp
+	33, // 39: tidegate.v1.MitigationHistory.last:type_name -> google.protobuf.Timestamp
+	44, // 40: tidegate.v1.MitigationHistory.traffic:type_name -> tidegate.v1.GetTrafficResponse
+	45, // 41: tidegate.v1.ShareTrafficRequest.IncidentPagesEntry.value:type_name -> tidegate.v1.IncidentNeed
+	0,  // 42: tidegate.v1.MemberService.LocalStatus:input_type -> tidegate.v1.LocalStatusRequest
+	2,  // 43: tidegate.v1.MemberService.Checkpoints:input_type -> tidegate.v1.CheckpointsRequest
+	5,  // 44: tidegate.v1.MemberService.ConvictRule:input_type -> tidegate.v1.ConvictRuleRequest
+	7,  // 45: tidegate.v1.MemberService.ReportCanary:input_type -> tidegate.v1.ReportCanaryRequest
+	9,  // 46: tidegate.v1.MemberService.WantedRoutes:input_type -> tidegate.v1.WantedRoutesRequest
+	12, // 47: tidegate.v1.MemberService.ShareTraffic:input_type -> tidegate.v1.ShareTrafficRequest
+	18, // 48: tidegate.v1.MemberService.SyncCollectors:input_type -> tidegate.v1.SyncCollectorsRequest
+	20, // 49: tidegate.v1.HistoryService.SyncHistory:input_type -> tidegate.v1.SyncHistoryRequest
+	1,  // 50: tidegate.v1.MemberService.LocalStatus:output_type -> tidegate.v1.LocalStatusResponse
+	3,  // 51: tidegate.v1.MemberService.Checkpoints:output_type -> tidegate.v1.CheckpointsResponse
+	6,  // 52: tidegate.v1.MemberService.ConvictRule:output_type -> tidegate.v1.ConvictRuleResponse
+	8,  // 53: tidegate.v1.MemberService.ReportCanary:output_type -> tidegate.v1.ReportCanaryResponse
+	10, // 54: tidegate.v1.MemberService.WantedRoutes:output_type -> tidegate.v1.WantedRoutesResponse
+	16, // 55: tidegate.v1.MemberService.ShareTraffic:output_type -> tidegate.v1.ShareTrafficResponse
+	19, // 56: tidegate.v1.MemberService.SyncCollectors:output_type -> tidegate.v1.SyncCollectorsResponse
+	21, // 57: tidegate.v1.HistoryService.SyncHistory:output_type -> tidegate.v1.SyncHistoryResponse
+	50, // [50:58] is the sub-list for method output_type
+	42, // [42:50] is the sub-list for method input_type
+	42, // [42:42] is the sub-list for extension type_name
+	42, // [42:42] is the sub-list for extension extendee
+	0,  // [0:42] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_member_proto_init() }

@@ -2,8 +2,8 @@
 # protoc-gen-openapiv2 (google.api.Service, https://cloud.google.com/endpoints/docs/grpc/grpc-service-config).
 # It stands here and not in annotations, so that the .proto files depend on nothing.
 #
-# MemberService is missing on purpose: nodes speak gRPC to each other. A test demands a line for
-# every other RPC.
+# MemberService and DetectionService.OfferQueries are missing on purpose: nodes and collectors speak
+# gRPC to each other. A test demands a line for every other RPC.
 type: google.api.Service
 config_version: 3
 http:

@@ -1,0 +1,331 @@
+package collector
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/flow"
+)
+
+const (
+	// failureBackoff is how long a collector moves to the end of the query order after it was
+	// unreachable. Otherwise a collector whose machine is down would delay every query.
+	failureBackoff = 30 * time.Second
+	// hedgeDelay is how long a query waits for one collector before it also asks the next. A collector
+	// normally answers in milliseconds, and one that hangs returns no error.
+	hedgeDelay = time.Second
+	// learnedTimeout is how long a collector may take to return a baseline. It can be short,
+	// because the collector holds baselines in memory.
+	learnedTimeout = 2 * time.Second
+	// failedTimeout replaces learnedTimeout for a collector that was recently unreachable. It is
+	// short because a preview waits only one second for all its queries.
+	failedTimeout = 200 * time.Millisecond
+	// tunnelTimeout limits the handshake on a connection from a collector, and the wait for the
+	// answer to a ping. An idle connection is pinged at the same interval.
+	tunnelTimeout = 5 * time.Second
+)
+
+// PoolConfig specifies the collectors of a Pool, and how it judges them.
+type PoolConfig struct {
+	// URLs lists the collectors in the node's config file, the preferred one first.
+	URLs []string
+	// Keys returns the TLS configuration with the node's certificate. See NewStore.
+	Keys func() *tls.Config
+	// Now reads the wall clock. The default is time.Now.
+	Now func() time.Time
+	// Trusts reports whether the collector with the given Config.ID may answer through a connection
+	// that it has opened itself. If it is nil, none may.
+	Trusts func(id string) bool
+	// Assess reports whether a collector has a fault, so that others are preferred. It returns an
+	// error if the collector's answers would omit the traffic of some routers. It may be nil.
+	Assess func(id string) (impaired bool, err error)
+}
+
+// Pool is the client of all collectors that a node can query: those in its config file, and those that
+// have connected to it. Each collector stores all flows, so any of them can answer a flow query. A
+// customer's baseline is available only from the collectors of its shard.
+type Pool struct {
+	cfg        PoolConfig
+	configured []*Store
+
+	mu       sync.Mutex // guards the fields below
+	attached []*Store
+	failed   map[*Store]time.Time
+}
+
+// NewPool returns a Pool of the collectors in cfg.URLs.
+func NewPool(cfg PoolConfig) *Pool {
+	if cfg.Now == nil {
+		cfg.Now = time.Now
+	}
+	p := &Pool{cfg: cfg, failed: map[*Store]time.Time{}}
+	for i, address := range cfg.URLs {
+		if slices.Index(cfg.URLs, address) == i {
+			store := NewStore(address, cfg.Keys)
+			store.now = cfg.Now
+			p.configured = append(p.configured, store)
+		}
+	}
+	return p
+}
+
+// Attach adds the collector at the other end of conn to the pool until ctx is done. The caller must
+// have authenticated its ID. If tlsHost is not empty, the collector's query API uses TLS with a
+// certificate for that host.
+//
+// The pool never connects to an address that a collector names. If the config file has an https URL,
+// an attached collector must likewise prove that it has a member's certificate, which a mere detector
+// lacks.
+func (p *Pool) Attach(ctx context.Context, id, tlsHost string, conn net.Conn) error {
+	transport := &http.Transport{
+		Protocols:   onlyHTTP2(),
+		HTTP2:       &http.HTTP2Config{SendPingTimeout: tunnelTimeout, PingTimeout: tunnelTimeout},
+		DialContext: func(context.Context, string, string) (net.Conn, error) { return conn, nil },
+	}
+	scheme := "http"
+	usesTLS := func(s *Store) bool { return strings.HasPrefix(strings.ToLower(s.url), "https:") }
+	if tlsHost != "" {
+		scheme = "https"
+		transport.TLSClientConfig = p.cfg.Keys()
+	} else if slices.ContainsFunc(p.configured, usesTLS) {
+		return errors.New("the node queries collectors only over TLS: start the collector with --answer-tls")
+	}
+	address := net.JoinHostPort(cmp.Or(tlsHost, "collector"), "7490") // Nothing dials this address.
+	handshake, cancel := context.WithTimeout(ctx, tunnelTimeout)
+	defer cancel()
+	client, err := transport.NewClientConn(handshake, scheme, address)
+	if err != nil {
+		return fmt.Errorf("cannot connect to the collector's query API: %w", err)
+	}
+	store := &Store{url: scheme + "://" + address, client: newHTTPClient(client), now: p.cfg.Now, offeredBy: id}
+	p.mu.Lock()
+	p.attached = append(p.attached, store)
+	p.mu.Unlock()
+
+	<-ctx.Done()
+	p.mu.Lock()
+	p.attached = slices.DeleteFunc(p.attached, func(other *Store) bool { return other == store })
+	p.mu.Unlock()
+	_ = client.Close() // The connection has ended anyway.
+	return nil
+}
+
+// Learners returns the sources of baselines in a flow store, for callers that combine the baselines
+// of all collectors. See Stores.
+func Learners(store flow.Store) (learners []flow.Learner) {
+	for _, one := range Stores(store) {
+		if learner, ok := one.(flow.Learner); ok {
+			learners = append(learners, learner)
+		}
+	}
+	return learners
+}
+
+// Stores returns the parts of a flow store, for callers that need the flows of all of them. If the
+// config file lists several collectors, these are the parts, because one that does not report may have
+// flows that no other has. Otherwise the store is the only part, unless it is nil.
+func Stores(store flow.Store) (stores []flow.Store) {
+	if p, ok := store.(*Pool); ok && len(p.configured) > 1 {
+		for _, one := range p.configured {
+			stores = append(stores, one)
+		}
+	} else if store != nil {
+		stores = append(stores, store)
+	}
+	return stores
+}
+
+// Sum implements flow.Store.
+func (p *Pool) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, error) {
+	if err := q.Check(); err != nil {
+		return nil, err
+	}
+	return queryAny(ctx, p, isHourly(&q), func(ctx context.Context, s *Store) (*flow.SumResult, error) { return s.Sum(ctx, q) })
+}
+
+// Sample implements flow.Sampler.
+func (p *Pool) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
+	return queryAny(ctx, p, false, func(ctx context.Context, s *Store) (*flow.Samples, error) { return s.Sample(ctx, q) })
+}
+
+// Coverage implements flow.Live.
+func (p *Pool) Coverage(ctx context.Context, targets []netip.Prefix) (flow.Coverage, error) {
+	return queryAny(ctx, p, false, func(ctx context.Context, s *Store) (flow.Coverage, error) { return s.Coverage(ctx, targets) })
+}
+
+// result is one collector's answer to a query.
+type result[A any] struct {
+	from   *Store
+	answer A
+	err    error
+}
+
+// queryAny calls ask for the collectors in order of preference, and returns the first answer. It
+// turns to the next collector when one fails, is slow, or has no flows, as after its restart.
+//
+// A query for whole hours goes only to the collectors in the config file, and waits for a slow one.
+// A collector keeps hourly counters only for the queries that it gets regularly.
+func queryAny[A any](ctx context.Context, p *Pool, hourly bool, ask func(context.Context, *Store) (A, error)) (A, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	queue, failure := p.candidates(!hourly)
+	results := make(chan result[A], len(queue))
+	var waiting []*Store
+	var unreachable, refusal error
+	for len(queue)+len(waiting) > 0 {
+		if len(queue) > 0 {
+			store := queue[0]
+			queue = queue[1:]
+			waiting = append(waiting, store)
+			go func() { results <- query(ctx, p, store, ask) }()
+		}
+		var slow <-chan time.Time
+		if len(queue) > 0 && !hourly {
+			slow = time.After(hedgeDelay)
+		}
+		select {
+		case <-slow:
+		case r := <-results:
+			position := slices.Index(waiting, r.from)
+			switch {
+			case r.err == nil:
+				p.recordFailure(waiting[:position]...) // They were asked earlier, and have not answered.
+				return r.answer, nil
+			case isUnreachable(r.err):
+				unreachable = cmp.Or(unreachable, r.err)
+			default:
+				refusal = cmp.Or(refusal, r.err)
+				queue = slices.DeleteFunc(queue, p.failedRecently)
+			}
+			waiting = slices.Delete(waiting, position, position+1)
+			if ctx.Err() != nil || errors.Is(r.err, flow.ErrTooLarge) {
+				queue = nil
+			}
+		}
+	}
+	var none A
+	return none, cmp.Or(refusal, unreachable, failure)
+}
+
+// query asks one collector, and records whether it is unreachable.
+func query[A any](ctx context.Context, p *Pool, store *Store, ask func(context.Context, *Store) (A, error)) result[A] {
+	known := store.id()
+	answer, err := ask(ctx, store)
+	if store.id() != known {
+		// The response has revealed which collector is behind the URL.
+		if _, incomplete := p.assess(store); incomplete != nil {
+			err = incomplete
+		}
+	}
+	if isUnreachable(err) && !errors.Is(err, context.Canceled) {
+		p.recordFailure(store)
+	}
+	return result[A]{store, answer, err}
+}
+
+func isUnreachable(err error) bool {
+	_, is := errors.AsType[*url.Error](err)
+	return is
+}
+
+func (p *Pool) recordFailure(stores ...*Store) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	maps.DeleteFunc(p.failed, func(_ *Store, at time.Time) bool { return time.Since(at) >= failureBackoff })
+	for _, store := range stores {
+		p.failed[store] = time.Now()
+	}
+}
+
+func (p *Pool) failedRecently(store *Store) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return time.Since(p.failed[store]) < failureBackoff
+}
+
+func (p *Pool) assess(store *Store) (impaired bool, err error) {
+	if p.cfg.Assess == nil {
+		return false, nil
+	}
+	return p.cfg.Assess(store.id())
+}
+
+// candidates returns the collectors that may answer a query, in order of preference: first the sound
+// ones, then the impaired ones, and last those that recently failed. The error explains why a
+// collector was left out.
+func (p *Pool) candidates(withAttached bool) (stores []*Store, leftOut error) {
+	var attached []*Store
+	if withAttached && p.cfg.Trusts != nil {
+		p.mu.Lock()
+		attached = slices.Clone(p.attached)
+		p.mu.Unlock()
+		attached = slices.DeleteFunc(attached, func(s *Store) bool {
+			// A collector that works at its URL need not be asked twice.
+			duplicate := slices.ContainsFunc(p.configured, func(c *Store) bool { return c.id() == s.id() && !p.failedRecently(c) })
+			return duplicate || !p.cfg.Trusts(s.id())
+		})
+	}
+	var impaired, failed []*Store
+	for _, store := range slices.Concat(p.configured, attached) {
+		switch hasFault, err := p.assess(store); {
+		case err != nil:
+			leftOut = cmp.Or(leftOut, err)
+		case p.failedRecently(store):
+			failed = append(failed, store)
+		case hasFault:
+			impaired = append(impaired, store)
+		default:
+			stores = append(stores, store)
+		}
+	}
+	return slices.Concat(stores, impaired, failed), leftOut
+}
+
+// baselineTimeout returns how long to wait for a collector's baseline.
+func (p *Pool) baselineTimeout(store *Store) time.Duration {
+	if p.failedRecently(store) {
+		return failedTimeout
+	}
+	return learnedTimeout
+}
+
+// Learned implements flow.Learner. It queries all collectors concurrently, so that an unreachable
+// one does not delay the others. If the collectors responsible for the targets are unreachable,
+// Learned returns flow.ErrNoFlows, so that the caller derives the baseline from the stored flows
+// instead.
+func (p *Pool) Learned(ctx context.Context, targets []netip.Prefix) (*flow.Samples, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stores, _ := p.candidates(true) // The query for stored flows will report why one was left out.
+	results := make(chan result[*flow.Samples], len(stores))
+	for _, store := range stores {
+		go func() {
+			limited, cancel := context.WithTimeout(ctx, p.baselineTimeout(store))
+			defer cancel()
+			results <- query(limited, p, store, func(ctx context.Context, s *Store) (*flow.Samples, error) { return s.Learned(ctx, targets) })
+		}()
+	}
+	failure := flow.ErrNoFlows
+	for range stores {
+		r := <-results
+		if r.err == nil {
+			return r.answer, nil
+		}
+		if !errors.Is(r.err, flow.ErrNoFlows) && !isUnreachable(r.err) {
+			failure = r.err
+		}
+	}
+	return nil, failure
+}

@@ -1,0 +1,64 @@
+package incident
+
+import (
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidegate/tidegate/internal/lib/skew"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// A Store works with this node's wall clock, which may be wrong or be stepped. The times in a
+// policy.State are on the clock of the raft log, which ignores such steps.
+
+// logLead returns how far the clock of the raft log is ahead of this node's wall clock.
+func (store *Store) logLead() time.Duration {
+	if store.cfg.LogLead == nil {
+		return 0
+	}
+	if lead := store.cfg.LogLead(); lead.Abs() > skew.Tolerance {
+		return lead
+	}
+	return 0
+}
+
+// LogTime converts a time on this node's wall clock for a comparison with the times in a
+// policy.State.
+func (store *Store) LogTime(local time.Time) time.Time { return local.Add(store.logLead()) }
+
+// localTime converts a time in a policy.State to this node's wall clock. A zero time stays zero.
+func (store *Store) localTime(logged time.Time) time.Time {
+	if logged.IsZero() {
+		return logged
+	}
+	return logged.Add(-store.logLead())
+}
+
+// followClockStep moves the times that decide about a circuit's page by a step of the wall clock, so
+// that they keep their age. If they still lie in the future, as after a leader whose clock was ahead,
+// it moves them back until the latest is now. It reports whether it has changed the incident.
+func followClockStep(in *pb.Incident, step time.Duration, now time.Time) bool {
+	latest := lastFullTime(in.GetCircuit())
+	if flooded := TimeFrom(in.GetCircuit().GetFloodedAt()); flooded.After(latest) {
+		latest = flooded
+	}
+	if ahead := latest.Add(step).Sub(now); ahead > skew.Tolerance {
+		step -= ahead
+	}
+	if step == 0 || latest.IsZero() {
+		return false
+	}
+	move := func(t *timestamppb.Timestamp) *timestamppb.Timestamp { return timestamppb.New(t.AsTime().Add(step)) }
+	c := proto.CloneOf(in.GetCircuit())
+	for _, p := range c.GetFullPeriods() {
+		p.From = move(p.GetFrom())
+		p.Until = move(p.GetUntil())
+	}
+	if c.GetFloodedAt() != nil {
+		c.FloodedAt = move(c.GetFloodedAt())
+	}
+	in.Circuit = c
+	return true
+}
