@@ -330,7 +330,7 @@ func (a *SignalRecord) statusFromPolicyState(s *policy.State) Status {
 	switch m.End {
 	case record.EndExpired:
 		out.State = Open
-		if a.Last.Before(m.EndedAt.Add(-ReportValidity)) {
+		if a.Last.Before(m.EndedAt.Add(-ReportValidity)) && !attack.IsBan(a.ID) {
 			out.State = Gone
 		}
 	case record.EndNothingLeft, record.EndNotApproved:

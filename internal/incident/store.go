@@ -384,9 +384,9 @@ func allTargetsAreInfrastructure(s *policy.State, targets []netip.Prefix) bool {
 }
 
 // Attacks returns the reports that have not ended and are no older than the default lifetime of a
-// mitigation. An attack that upstream providers discard does not expire, because no detector can
-// see it. The result is sorted by mitigation ID, the order in which mitigations are fastest to look
-// up.
+// mitigation, or the maximum lifetime for a ban. An attack that upstream providers discard does not
+// expire, because no detector can see it. The result is sorted by mitigation ID, the order in which
+// mitigations are fastest to look up.
 func (store *Store) Attacks(s *policy.State, now time.Time) []*SignalRecord {
 	all := store.currentReports(s, now)
 	slices.SortFunc(all, func(a, b *SignalRecord) int { return cmp.Compare(a.Verdict.Mitigation, b.Verdict.Mitigation) })
@@ -403,8 +403,11 @@ func (store *Store) currentReports(s *policy.State, now time.Time) []*SignalReco
 func (store *Store) deleteExpiredReports(s *policy.State, now time.Time) {
 	store.mu.Lock()
 	defer store.mu.Unlock()
-	lifetime := s.Safeguards().DefaultLifetime
 	store.deleteReports(func(a *SignalRecord) bool {
+		lifetime := s.Safeguards().DefaultLifetime
+		if attack.IsBan(a.ID) { // The report outlasts its rule, so that the end of that rule can page.
+			lifetime = s.Safeguards().MaxLifetime + ReportValidity
+		}
 		silence := now.Sub(a.Last)
 		leftBehind := a.EndedElsewhere && silence > staleReportAge
 		return (silence > lifetime || leftBehind) && !a.isDiscardedUpstream(s)
@@ -431,14 +434,22 @@ func (store *Store) deleteReports(shouldDelete func(*SignalRecord) bool) {
 
 // DropReportsAfterLeaderlessPeriod discards outdated reports if the cluster has had no leader for longer than ReportValidity.
 // It deletes the attacks that have not been reported since the leaderless period began, because
-// their end signals may have been lost. Attacks that upstream providers discard are kept. Only the
-// leader calls it.
+// their end signals may have been lost. Attacks that upstream providers discard are kept, and so
+// are mitigated bans, which are never reported again. Only the leader calls it.
 func (store *Store) DropReportsAfterLeaderlessPeriod(s *policy.State, now time.Time) {
 	store.mu.Lock()
 	defer store.mu.Unlock()
 	if now.Sub(store.asOf) > ReportValidity {
-		store.deleteReports(func(a *SignalRecord) bool { return !a.Last.After(store.asOf) && !a.isDiscardedUpstream(s) })
+		store.deleteReports(func(a *SignalRecord) bool {
+			return !a.Last.After(store.asOf) && !a.isDiscardedUpstream(s) && !a.isMitigatedBan(s)
+		})
 	}
+}
+
+// isMitigatedBan reports whether the attack is a ban whose mitigation still waits for the unban.
+func (a *SignalRecord) isMitigatedBan(s *policy.State) bool {
+	m, ok := a.findMitigation(s)
+	return attack.IsBan(a.ID) && ok && m.Phase == record.Active
 }
 
 // LastCompleteAt returns the time at which this node last had the complete set of attacks, or zero if it

@@ -631,3 +631,25 @@ func TestAttackThatOutrunsItsRulesGetsThrough(t *testing.T) {
 		t.Errorf("after an operator's rule: Status() has reason %+v, want the attack to be stopped", got.Why)
 	}
 }
+
+// TestBanStaysCurrentWithoutReports checks that a ban is still a current attack after hours without a
+// report, also on a new leader after a long time without one. Any other attack has expired by then.
+func TestBanStaysCurrentWithoutReports(t *testing.T) {
+	t.Parallel()
+	const ban = attack.BanPrefix + "203.0.113.7-1"
+	w := newTestLeader(t)
+	w.report("fastnetmon", ban, attack.VectorDNSAmplification, 2, attack.SignalStart, "203.0.113.7/32")
+	w.report("other", "a", attack.VectorDNSAmplification, 2, attack.SignalStart, "198.51.100.7/32")
+	follower := incident.New(incident.Config{})
+	follower.Apply(w.State(), w.step(nil))
+	later := w.now.Add(5 * time.Hour)
+	follower.DropReportsAfterLeaderlessPeriod(w.State(), later)
+	for name, store := range map[string]*incident.Store{"leader": w.store, "new leader": follower} {
+		if got := store.Attacks(w.State(), later); len(got) != 1 || got[0].ID != ban {
+			t.Errorf("%s: %d attacks after five hours, want only the ban", name, len(got))
+		}
+		if got := store.Attacks(w.State(), later.Add(w.State().Safeguards().MaxLifetime)); len(got) != 0 {
+			t.Errorf("%s: %d attacks after the maximum lifetime, want none", name, len(got))
+		}
+	}
+}

@@ -9,6 +9,7 @@ package attack
 
 import (
 	"net/netip"
+	"strings"
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -82,6 +83,13 @@ type Signal struct {
 	// number of sources the traffic exceeds. Those exceptions do not apply to this signal.
 	ExceededExceptions []string `level:"6"`
 }
+
+// BanPrefix begins the attack IDs that every version of `tidegate signal fastnetmon` sends.
+const BanPrefix = "fastnetmon-"
+
+// IsBan reports whether an attack ID belongs to a ban. Its detector may report nothing between its
+// start and its end, so silence does not mean that the attack is over.
+func IsBan(attackID string) bool { return strings.HasPrefix(attackID, BanPrefix) }
 
 // Estimate is an estimate of how much legitimate traffic a set of rules drops.
 type Estimate struct {

@@ -377,3 +377,26 @@ func TestExtendDuringHoldDownAdjustsItsEnd(t *testing.T) {
 		})
 	}
 }
+
+// TestRevisedEndCutsTheHoldDownShort checks that a further end signal ends the hold-down time only if
+// it has a revision, and only while no other attack has revived the mitigation.
+func TestRevisedEndCutsTheHoldDownShort(t *testing.T) {
+	revisedEnd := func(id string, seq uint64) *decide.SignalRequest {
+		r := end(id, seq)
+		r.Signal.Revision = "the rule matches recurring flows"
+		return r
+	}
+	w := holdDownWorld(t, holdDownPolicy(inventory.RelaxNever))
+	rules := len(w.mitigation(1).Rules)
+	w.must(record.Ended, reason.AttackOver, end("a", 2))
+	w.must(record.Ended, reason.Repetition, end("a", 3))
+	w.expectPhase(record.Ending, rules)
+
+	w.must(record.Merged, reason.Revived, signal("b", 1, dns, pfxs("198.51.100.7/32"), withConfidence(0.9)))
+	w.must(record.Ended, reason.Repetition, revisedEnd("a", 4))
+	w.expectPhase(record.Active, rules)
+
+	w.must(record.Ended, reason.AttackOver, end("b", 2))
+	w.must(record.Ended, reason.AttackOver, revisedEnd("b", 3))
+	w.expectPhase(record.Over, 0)
+}

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/policy/attack"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -75,7 +76,7 @@ func (n *Notifier) assignToAttack(m *victimState, i int, fresh Attack, s *pb.Sig
 	if i < 0 {
 		i = len(m.Active)
 		s.Kind = pb.SignalKind_SIGNAL_KIND_START
-		fresh.ID = fmt.Sprintf("fastnetmon-%s-%d", m.Victim, n.Now().UnixNano())
+		fresh.ID = fmt.Sprintf("%s%s-%d", attack.BanPrefix, m.Victim, n.Now().UnixNano())
 		if i > 0 {
 			fresh.ID += fmt.Sprint("-", i)
 		}

@@ -165,7 +165,7 @@ type Signal struct {
 	// One line for the operator, at most 512 bytes.
 	Explanation string `protobuf:"bytes,20,opt,name=explanation,proto3" json:"explanation,omitempty"`
 	// Why the detector changes its rules: one line for the mitigation's history, at most 512 bytes. On an end it says that the rules
-	// were wrong, so they are withdrawn at once, without a hold-down time.
+	// were wrong, so they are withdrawn at once, without a hold-down time. A further end with a revision ends that time early.
 	Revision string `protobuf:"bytes,25,opt,name=revision,proto3" json:"revision,omitempty"`
 	// The traffic is new and may be legitimate. It is listed with its proposal, pages only with needs_person, and gets no
 	// automatic rule. Set inseparable too, so that older nodes announce nothing.

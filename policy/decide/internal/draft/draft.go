@@ -194,6 +194,9 @@ func (c *PolicySelection) NewDraft(s *policy.State, sig *selection.ReportedAttac
 	if asked := cmp.Or(pol.Lifetime, sg.DefaultLifetime); asked > p.Lifetime {
 		p.Notes = append(p.Notes, fmt.Sprintf("policy %s asks for %s, the safeguards permit %s", pol.Name, reason.Span(asked), reason.Span(p.Lifetime)))
 	}
+	if attack.IsBan(sig.AttackID) { // No report would renew the mitigation before the unban.
+		p.Lifetime = sg.MaxLifetime
+	}
 	if beyond := UnownedSpaceNotes(s, c.targets); len(beyond) > 0 {
 		p.Notes = slices.Concat(p.Notes, beyond)
 	}

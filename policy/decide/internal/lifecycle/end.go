@@ -67,9 +67,13 @@ func DecideAttackEnd(s *policy.State, sig *attack.Signal, att record.Attack, kno
 		return decision.Observef(reason.UnknownAttack, 0, "attack %q of %s is not known: nothing was done for it", sig.AttackID, sig.Source)
 	}
 	if att.Ended {
+		if d, ended := endHoldDownEarly(s, sig, &att, e); ended {
+			return d
+		}
 		return decision.Decision{Verdict: record.Verdict{Kind: record.Ended, Reason: reason.Repetition.Textf("the end of attack %q of %s was recorded before",
 			sig.AttackID, sig.Source)}}
 	}
+	endsBan := attack.IsBan(sig.AttackID)
 	attack := &policy.PutAttack{Attack: record.Attack{Source: sig.Source, AttackID: sig.AttackID, Seq: sig.Seq, Digest: digest, Ended: true, At: e.At}}
 	d := decision.Decision{Verdict: record.Verdict{Kind: record.Ended, Mitigation: att.Mitigation}}
 	m, ok := s.Mitigation(att.Mitigation)
@@ -97,6 +101,9 @@ func DecideAttackEnd(s *policy.State, sig *attack.Signal, att record.Attack, kno
 	}
 	RemoveCause(&d, m, attack, end, note, e)
 	now := d.Mitigations[0]
+	if endsBan {
+		restorePolicyLifetime(now, s, e)
+	}
 	text := fmt.Sprintf("attack %q of %s is over: M%d ends", sig.AttackID, sig.Source, m.ID)
 	if now.Phase == record.Active {
 		text = fmt.Sprintf("attack %q of %s is over: M%d stays for %s", sig.AttackID, sig.Source, m.ID,
@@ -111,6 +118,43 @@ func DecideAttackEnd(s *policy.State, sig *attack.Signal, att record.Attack, kno
 	DetachFromPending(&d, s, attack, 0, record.EndAttackOver, note, e)
 	d.Changes = append(d.Changes, attack)
 	return d
+}
+
+// endHoldDownEarly handles a further end signal that has a revision, by which a detector reports that
+// the rules of its ended attack do harm. It ends the mitigations that are in their hold-down time
+// after that attack, and reports whether there were any.
+func endHoldDownEarly(s *policy.State, sig *attack.Signal, att *record.Attack, e policy.Entry) (d decision.Decision, ended bool) {
+	if sig.Revision == "" {
+		return d, false
+	}
+	for m := range s.Active() {
+		// An upstream hold has timers of its own.
+		if m.Phase == record.Ending && !m.Hold.Until.After(e.At) && slices.ContainsFunc(m.Causes, att.IsCause) {
+			d.EndMitigation(m, record.EndAttackOver, fmt.Sprintf("%s cut the hold-down time short: %s", sig.Source, sig.Revision), e)
+		}
+	}
+	if len(d.Mitigations) == 0 {
+		return d, false
+	}
+	why := reason.AttackOver.Textf("attack %q of %s is over: the hold-down time of %s ends", sig.AttackID, sig.Source, record.MitigationList(IDsOf(d.Mitigations)))
+	d.Verdict = record.Verdict{Kind: record.Ended, Mitigation: d.Mitigations[0].ID, Reason: why}
+	return d, true
+}
+
+// restorePolicyLifetime gives m the lifetime of its policy again after a ban has ended, unless another
+// ban may keep it active. Otherwise the rules would outlast a failure of the remaining detectors by the
+// maximum lifetime. It modifies m, which must be an unshared copy.
+func restorePolicyLifetime(m *record.Mitigation, s *policy.State, e policy.Entry) {
+	isBan := func(c record.Cause) bool { return attack.IsBan(c.AttackID) }
+	stillBanned := m.Phase == record.Active && (m.MoreCauses > 0 || slices.ContainsFunc(m.Causes, isBan))
+	pol, known := s.Policy(m.Policy)
+	if !known || stillBanned || m.Phase == record.Over || m.Hold.For > 0 {
+		return
+	}
+	m.Lifetime = min(m.Lifetime, max(pol.LifetimeUnder(s.Safeguards()), m.EndsAt.Sub(e.At)))
+	if end := e.At.Add(m.Lifetime); end.Before(m.Expires) {
+		m.Expires = end
+	}
 }
 
 // Each collector reports an attack under an ID of its own, and may use a new ID after a restart. A
