@@ -29,6 +29,8 @@ type attackSignal struct {
 	// peak is the highest rate that the signal's signatures have matched.
 	peak signature.Rate
 
+	watches []*discardWatch // one for each signature
+
 	overreaching []string // copied from clusterVerdict
 
 	life lifecycle.State // assigned only by handleEvent after creation
@@ -120,11 +122,19 @@ func (p *attackSignal) decay(elapsed float64) {
 	p.matched = p.matched.Times(left)
 	p.behindFilter = p.behindFilter.Times(left)
 	p.forwarded = p.forwarded.Times(left)
+	for _, w := range p.watches {
+		w.matched = w.matched.Times(left)
+	}
 }
 
 // countSample adds r, the contribution of a matching sample s, to the signal's moving averages.
 func (p *attackSignal) countSample(s *sample, r signature.Rate) {
 	p.matched = p.matched.Plus(r)
+	for _, w := range p.watches {
+		if len(p.watches) == 1 || s.matches([]flowspec.Match{w.match}) {
+			w.countSample(s, r)
+		}
+	}
 	inPlace := p.life.FilteredFor > lifecycle.FilterDelay+float64(s.span)
 	if s.dropped || inPlace {
 		p.behindFilter = p.behindFilter.Plus(r)
@@ -151,6 +161,7 @@ func (p *attackSignal) storeResult(r signature.Result, matches []flowspec.Match)
 	}
 	p.Result = r
 	p.matches = matches
+	p.syncWatches()
 	var matched signature.Rate
 	for _, s := range r.Signatures {
 		matched = matched.Plus(s.Attack)

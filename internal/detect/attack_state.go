@@ -82,6 +82,9 @@ type attackState struct {
 
 	// moves counts how often the attack has moved on to new victims.
 	moves int
+	// mayBeOffloaded is true once a transit circuit has been full during the attack. A provider may
+	// then apply its rules, so that the flood vanishes from the samples although it continues.
+	mayBeOffloaded bool
 	// evaded is true if the attack has changed before in a way that made its rules miss it.
 	evaded bool
 	// outrunsFor is the number of seconds for which an outage that such a change has caused is
@@ -236,7 +239,7 @@ func (a *attackState) isVerificationDue() bool {
 			return true
 		}
 	}
-	return false
+	return a.hasWatchFault()
 }
 
 // requestRevision requests a new analysis of the attack, and sets the reason to report if that
@@ -354,6 +357,24 @@ func (a *attackState) stopSignal(kind int, cause lifecycle.Stop, reason string) 
 	a.removeSignal(kind, p.handleEvent(cause))
 }
 
+// removeSignature removes one discard from the attack's signature signal, and reports the reason.
+// The signal stops for the given cause if that discard was its last.
+func (a *attackState) removeSignature(m flowspec.Match, cause lifecycle.Stop, reason string) {
+	p := a.signals[signatureSignal]
+	left := p.Result
+	left.Signatures = slices.DeleteFunc(slices.Clone(left.Signatures), func(s signature.Signature) bool { return s.Match.Equal(m) })
+	if len(left.Signatures) == 0 {
+		a.stopSignal(signatureSignal, cause, reason)
+		return
+	}
+	visible := p.life.Visible
+	a.setSignal(signatureSignal, left, left.Matches())
+	p.Revision = cmp.Or(a.revision, reason)
+	if visible {
+		p.handleEvent(lifecycle.KnownVisible{})
+	}
+}
+
 // removeSignal removes the attack's signal of the given kind, which has ended or is superseded. The
 // argument action is the one that its lifecycle has requested.
 func (a *attackState) removeSignal(kind int, action lifecycle.Action) {
@@ -423,6 +444,7 @@ func (d *Detector) advanceAttacks(s *customerState, elapsed float64) (reports []
 			p.OutrunsRules = outruns
 			if action == lifecycle.End {
 				a.removeSignal(kind, action)
+				s.watchHoldDown(p)
 			} else if action != lifecycle.None {
 				reports = d.appendReport(reports, a, p, action, exportersActive)
 			}

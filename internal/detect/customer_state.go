@@ -41,6 +41,7 @@ type customerState struct {
 	surges          []surge
 	anomaly         *anomaly
 	attacks         []*attackState
+	held            []*heldDiscards
 	priorBaselines  map[string]priorBaselines  // keyed by exception ID
 	exceptionUsages map[string]*exceptionUsage // keyed by exception ID
 }
@@ -92,6 +93,9 @@ func (d *Detector) updateMeters(s *customerState, elapsed float64) {
 				z.doubtfulSeen = z.doubtfulSeen || a.signals[remainderSignal].isDoubtful()
 			}
 		}
+	}
+	for _, a := range s.attacks {
+		d.watchDiscards(s, a, elapsed)
 	}
 	surging := s.anomaly != nil && (s.anomaly.triggeredAt == s.anomaly.age || s.hasRateLimit())
 	s.port.countSamples(s.zones, elapsed, surging)

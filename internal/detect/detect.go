@@ -14,7 +14,7 @@
 //     traffic (assessment.go, health.go), and passes the assessment to the capacity search of
 //     package congestion (capacity_search.go).
 //  4. It finds the victims (victims.go), derives their rules with package signature (analysis.go),
-//     and checks that discards do no harm (verify.go).
+//     and checks that discards do no harm (verify.go), also after their flood (watch.go).
 //  5. It tracks each attack until it ends, and returns an [AttackUpdate] when a report is due. An
 //     attack (attackState) has up to three signals (attackSignal), whose states package lifecycle
 //     determines.
@@ -160,6 +160,9 @@ func (d *Detector) Tick(now time.Time) []AttackUpdate {
 		}
 	}
 	d.anomalies = len(active)
+	for _, s := range d.customerStates {
+		reports = append(reports, s.releaseHeldDiscards(elapsed)...)
+	}
 
 	var ready atomic.Int64
 	d.forEachCustomer(func(w *worker, s *customerState) {

@@ -693,3 +693,16 @@ const (
 	// waking another processor.
 	samplesPerJob = 4096 // samples; Assumed
 )
+
+// These parameters apply to discards whose flood has stopped.
+const (
+	// maxWatchedSamples is the number of samples that are searched for legitimate flows at a time.
+	// They show that up to some hundred flows recur, such as those of a large conference.
+	maxWatchedSamples = 256 // samples; Assumed
+	// longestHoldDown is how long the discards of an ended signal are watched. It is the hold-down
+	// time of the default policies after three pulses or more.
+	longestHoldDown = 40 * 60 // seconds; Derived
+	// maxHeldSignals is the number of ended signals that are watched for one customer. It bounds the
+	// time that each of the customer's samples takes.
+	maxHeldSignals = 2 * maxGroups // signals; Assumed
+)

@@ -310,6 +310,7 @@ func (d *Detector) restoreAttack(saved savedAttack, mitigated map[string]bool) {
 		if r.Result.Verdict != signature.Doubtful {
 			p.matches = allMatches(&r.Result)
 		}
+		p.syncWatches()
 		p.life = lifecycle.Restore(len(p.matches) > 0)
 		p.Result.Confidence = cmp.Or(r.Result.Confidence, signature.ConfidenceOverload)
 		switch {

@@ -15,14 +15,17 @@ import (
 // rate limit, and remains one until the attack ends. Rules therefore do not flap, and an attacker
 // that fakes packet loss gains only the free capacity.
 
-// discardFault is a reason to replace a discard rule with a rate limit.
+// discardFault is a reason to end a discard rule, or to replace it with a rate limit.
 type discardFault uint8
 
 const (
-	noFault        discardFault = iota
-	overreachFault              // routers drop far more than the rule should match
-	recurringFault              // the rule matches recurring flows; no harm was measured
-	stallFault                  // the rule cuts off real clients
+	noFault          discardFault = iota
+	overreachFault                // routers drop far more than the rule should match
+	recurringFault                // the rule matches recurring flows; no harm was measured
+	stallFault                    // the rule cuts off real clients
+	newServiceFault               // the rule matches recurring flows although its flood has stopped
+	floodOverFault                // the rule is wide, and its flood has stopped
+	floodUnseenFault              // the rule is wide, and its flood has stopped or is hidden
 )
 
 // String returns the explanation that operators see.
@@ -30,10 +33,14 @@ func (f discardFault) String() string {
 	switch f {
 	case overreachFault:
 		return "routers drop far more than the rule should match"
-	case recurringFault:
+	case recurringFault, newServiceFault:
 		return "the rule matches recurring flows, which may be legitimate"
 	case stallFault:
 		return "connections on the rule's ports make no progress"
+	case floodOverFault:
+		return "the flood has stopped, and the rule is wide enough to match real connections"
+	case floodUnseenFault:
+		return "the flood is no longer sampled, and the rule is wide enough to match real connections"
 	default:
 		return "no fault"
 	}
@@ -124,6 +131,7 @@ func (a *analysis) verifyDiscards(attack *attackState) {
 	if attack.link {
 		return
 	}
+	a.removeOutlivedDiscards(attack)
 	if p := attack.signals[signatureSignal]; p != nil {
 		for _, s := range p.Result.Signatures {
 			matches := []flowspec.Match{s.Match}
@@ -232,16 +240,18 @@ func (a *analysis) demoteToRateLimit(attack *attackState, kind int, matches []fl
 	proposal.Matches = proposal.Matches[:min(len(proposal.Matches), signature.MaxProposalMatches)]
 	r.Proposals = []signature.Proposal{proposal}
 	attack.setSignal(limitSignal, r, proposal.Matches)
+	if p.life.Visible {
+		attack.signals[limitSignal].handleEvent(lifecycle.KnownVisible{})
+	}
 
-	left := p.Result
-	left.Signatures = slices.DeleteFunc(slices.Clone(left.Signatures), func(s signature.Signature) bool { return s.Match.Equal(matches[0]) })
-	switch {
-	case len(left.Signatures) > 0:
-		attack.setSignal(kind, left, left.Matches())
-	case fault == recurringFault:
-		attack.stopSignal(kind, lifecycle.Replaced, fault.String())
-	default:
-		attack.stopSignal(kind, lifecycle.Faulty, fault.String())
+	cause := lifecycle.Faulty
+	if fault == recurringFault || fault == floodUnseenFault {
+		cause = lifecycle.Replaced // The flood may be running, and no harm was measured.
+	}
+	if kind == signatureSignal {
+		attack.removeSignature(matches[0], cause, fault.String())
+	} else {
+		attack.stopSignal(kind, cause, fault.String())
 	}
 	a.divideLimitAmongRouters(attack)
 }

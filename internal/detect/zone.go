@@ -138,6 +138,7 @@ func (z *zone) updateMeters(elapsed float64) {
 			s.dropped = true
 			continue
 		}
+		z.owner.countHeldSample(s)
 		m := &z.meters[s.class]
 		m.recent = m.recent.Plus(r)
 		m.usual = m.usual.Plus(s.volume().Times(slow / elapsed))

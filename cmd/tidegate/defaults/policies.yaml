@@ -22,11 +22,12 @@
 # match_on   The hints that attacks rarely change and detectors rarely get wrong. If the confidence
 #            is at least trust_hints, all hints are used.
 # quiet      The hold-down time is five minutes, because pulsing attacks pause for a minute or two,
-#            and an idle rule does no harm. Each pulse doubles it, up to forty minutes.
+#            and each pulse doubles it, up to forty minutes. The built-in detector withdraws a
+#            discard earlier if it is wide, or matches legitimate flows.
 # relax      De-escalate one step at a time, and keep each step for another hold-down time.
 # lifetime   A mitigation ends at most one hour after the last report, even if the detector has
-#            failed. If a detector reports an attack only once (FastNetMon), set a lifetime that
-#            covers the whole attack.
+#            failed. A FastNetMon ban keeps its rule until the unban, up to the safeguards'
+#            max_lifetime.
 # max_…      Each policy may have 2,000 active mitigations. Once half of this limit, or of a
 #            router's rule limit, is used, adjacent targets are aggregated into a covering prefix.
 #            max_mitigations in the safeguards and in a customer's document limits all policies

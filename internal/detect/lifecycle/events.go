@@ -82,13 +82,13 @@ func (t Tick) hasEnded(s *State) bool {
 	case !s.hasRules, s.Phase == Restored && s.Verdict != Mitigated:
 		wait = ListedEndAfter
 	case t.Costly && s.RulesMayHideAttack():
-		wait = costlyHiddenEndAfter
+		wait = CostlyHiddenEndAfter
 	case t.Costly:
-		wait = costlyEndAfter
+		wait = CostlyEndAfter
 	case s.RulesMayHideAttack():
 		wait = HiddenEndAfter
 	}
-	unseenTooLong := s.UnseenFor > silentEndAfter || (t.Costly && s.UnseenFor > costlyHiddenEndAfter)
+	unseenTooLong := s.UnseenFor > silentEndAfter || (t.Costly && s.UnseenFor > CostlyHiddenEndAfter)
 	return s.QuietFor > float64(wait) || unseenTooLong
 }
 
@@ -127,6 +127,15 @@ func (d Derived) apply(s *State) Action {
 type Retargeted struct{}
 
 func (Retargeted) apply(s *State) Action { return resetRuleEffect(s) }
+
+// KnownVisible is the event that the signal has taken over rules despite which the attack was
+// sampled.
+type KnownVisible struct{}
+
+func (KnownVisible) apply(s *State) Action {
+	s.Visible = true
+	return None
+}
 
 // CapacityChanged is a new estimate of the capacity on which the signal's rate limit is based. The
 // limit must settle again.

@@ -38,12 +38,14 @@ const (
 	// HiddenEndAfter replaces EndAfter if the rules may hide the attack from sampling. Some routers
 	// sample only the packets that they forward.
 	HiddenEndAfter = 30 * 60 // seconds; Assumed
-	// costlyEndAfter replaces EndAfter for discards that also hit legitimate traffic, because
-	// without a flood they only do harm.
-	costlyEndAfter = 10 // seconds; Assumed
-	// costlyHiddenEndAfter replaces HiddenEndAfter for discards that also hit legitimate traffic.
+	// CostlyEndAfter replaces EndAfter for discards that also hit legitimate traffic, because
+	// without a flood they only do harm. A wide signature, which could hit any new service, ends
+	// after the same time.
+	CostlyEndAfter = 10 // seconds; Assumed
+	// CostlyHiddenEndAfter replaces HiddenEndAfter for discards that also hit legitimate traffic.
 	// Ending them is the only way to see whether the flood continues, and keeping them does harm.
-	costlyHiddenEndAfter = 45 // seconds; Assumed
+	// A wide signature becomes a rate limit after the same time.
+	CostlyHiddenEndAfter = 45 // seconds; Assumed
 	// ListedEndAfter is how long a signal without rules lasts after the last analysis that found
 	// its traffic. It spans several analyses, so that one that misses the traffic does not end the
 	// signal.
