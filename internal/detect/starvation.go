@@ -79,8 +79,10 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 	users := trendOf(func(x *sample) bool { return !large[x.Src] || x.service() != largest })
 	manyAffected := mayStall || affectsManyUsers(all, users)
 
+	small := trendOf(func(x *sample) bool { return !large[x.Src] })
+
 	switch {
-	case !a.largeNewLoadContinues(all):
+	case !a.largeNewLoadContinues(all), !measured && a.onlyDownloadsFell(small, carriedLoad):
 		return congestion.NotStarved, 0
 	case explained && general && manyAffected && all.isSeverelyStarved():
 		level = congestion.Choked
@@ -90,6 +92,16 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 		level = congestion.Slowed
 	}
 	return level, data.remainingShare
+}
+
+// onlyDownloadsFell reports whether the load fits the line and the reference's small senders, whose
+// trend is given, have kept their rate. Samples cannot tell a starved download from a finished one
+// whose server still sends a little, such as a web page, but congestion slows the other senders too.
+func (a *analysis) onlyDownloadsFell(small trend, carriedLoad float64) bool {
+	s := a.customer
+	capacity := cmp.Or(s.capacityForCarriedLoad(carriedLoad), congestion.AssumedCapacity)
+	fitsLine := s.anomaly.load.passing.WireBits() < congestion.NearlyFull*capacity
+	return fitsLine && small.measured && !small.probablyFallen
 }
 
 // largeNewLoadContinues reports whether the new traffic exceeds the reference traffic and has not

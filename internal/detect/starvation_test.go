@@ -205,6 +205,26 @@ func TestFinishedDownloadsDoNotCountAsUsers(t *testing.T) {
 	}
 }
 
+// TestFinishedDownloadsWithSomeTrafficAreNotStarved checks a new download on a line with room. The
+// earlier downloads finish at the same time, but their servers still send a little, and web pages keep
+// their rate. It must not be reported, although it lacks the PSH flag.
+func TestFinishedDownloadsWithSomeTrafficAreNotStarved(t *testing.T) {
+	pages := downloads()
+	pages.PPS = 6e3
+	pages.Size = sim.Values{{400, 1500}}
+	large := downloads()
+	large.PPS = 10e3
+	large.Crowd = 19
+	large.Sources = 3
+	large.Flows = 3
+	update := sim.Stream{PPS: 45e3, Protocol: 6, From: sim.Values{{80}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: 3, Sources: 1, Flows: 1}
+	w := newSimulation(t, "{}")
+	w.usual = []sim.Stream{pages, large}
+	w.play(100, host)
+	w.usual[1].PPS = 800
+	wantNoReports(t, w.play(60, prefix("10.1.2.77/32"), update))
+}
+
 // TestSlowedDownloadsAloneAreNoStarvation checks 40 new connections beside which two downloads fall
 // to a tenth. They get a limit only if the browsing of many users falls too.
 func TestSlowedDownloadsAloneAreNoStarvation(t *testing.T) {
