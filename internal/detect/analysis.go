@@ -207,8 +207,9 @@ func (a *analysis) findSpreadingAttack(g victimGroup) *attackState {
 // its victims, because with delayed flow records each rule for a single host would arrive after the
 // flood has moved on.
 func (a *analysis) extendAttack(attack *attackState, g victimGroup) bool {
+	moves := attack.moves
 	if attack.sinceTargeted >= minMoveInterval {
-		attack.moves++
+		moves++
 	}
 	joined := space.Fewest(slices.Concat(attack.targets, g.targets))
 	candidates := [][]netip.Prefix{joined}
@@ -216,7 +217,7 @@ func (a *analysis) extendAttack(attack *attackState, g victimGroup) bool {
 	// causes no collateral damage, or if flows are exported late, because each move then causes
 	// an outage.
 	oneIsEnough := !attack.stopsLearning() || a.hasExportDelay()
-	keepsMoving := attack.moves >= roamingMoves || (attack.moves == 1 && oneIsEnough)
+	keepsMoving := moves >= roamingMoves || (moves == 1 && oneIsEnough)
 	if keepsMoving || len(joined) > maxHosts {
 		candidates = slices.Insert(candidates, 0, a.widenToBlocks(joined))
 	}
@@ -225,6 +226,7 @@ func (a *analysis) extendAttack(attack *attackState, g victimGroup) bool {
 		separable := r.Verdict == signature.Separable && r.Coverage >= dominantShare
 		harmless := r.Verdict == signature.Inseparable && len(r.Proposals) == 1 && r.Proposals[0].ServiceShare <= policyattack.CleanShare
 		if separable || (harmless && attack.signals[signatureSignal] == nil) {
+			attack.moves = moves
 			a.applyResult(attack, victimGroup{targets: targets}, r)
 			return true
 		}

@@ -195,6 +195,75 @@ func TestMovingAttackIsWidenedToCustomerPrefix(t *testing.T) {
 	}
 }
 
+// TestRefusedExtensionIsNoMove checks an attack whose discard cannot be extended to a neighbour,
+// because it would hit a service there. That must not count toward widening the attack's targets.
+func TestRefusedExtensionIsNoMove(t *testing.T) {
+	w := newSimulation(t, "{}")
+	game := sim.Stream{PPS: 5e3, Protocol: 17, From: sim.Values{{28015}}, Size: sim.Values{{900}}, Crowd: 6, Sources: 50, Flows: 90}
+	player := prefix("10.1.2.55/32")
+	w.play(120, player, game)
+	flood := game.LookalikeFlood(150e3)
+	playWithGame := func(seconds int) {
+		for range seconds {
+			w.send(player, game)
+			w.play(1, host, flood)
+		}
+	}
+	playWithGame(12)
+	if !w.discards(flood) {
+		t.Fatal("the flood has no discard, want one")
+	}
+	game.PPS = 60e3
+	playWithGame(10)
+	if a := w.customerStates[0].attacks[0]; a.moves != 0 {
+		t.Errorf("the attack has %d moves, want none", a.moves)
+	}
+}
+
+// TestDNSAnswersAreDiscardedOnlyIfTheyDoHarm checks DNS answers of normal size, whose queries are
+// missing from the outbound samples or beside which the usual traffic ends. They may belong to a survey,
+// so they get a discard only if they do not fit the line.
+func TestDNSAnswersAreDiscardedOnlyIfTheyDoHarm(t *testing.T) {
+	answers := sim.Stream{PPS: 290e3, Protocol: 17, From: sim.Values{{53}}, Size: sim.Values{{600, 700}}}
+	for name, tt := range map[string]struct {
+		capacity                         float64
+		outbound, usualEnds, wantDiscard bool
+	}{
+		"no queries, with room":      {capacity: 10e9, outbound: true},
+		"no queries, on a full line": {capacity: 1e9, outbound: true, wantDiscard: true},
+		"a drop, with room":          {capacity: 10e9, usualEnds: true},
+		"a drop, on a full line":     {capacity: 1e9, usualEnds: true, wantDiscard: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newSimulation(t, "{}")
+			w.SetCustomers([]Customer{{ID: "office", Prefixes: customers[0].Prefixes, Capacity: tt.capacity}})
+			w.usual = []sim.Stream{downloads(), visitors()}
+			play := func(seconds int, event ...sim.Stream) (discarded bool) {
+				for range seconds {
+					for _, r := range sim.Sample(w.random, host, 2000, 1, downloads()) {
+						if f := flowOf(r); tt.outbound {
+							f.Source, f.Destination = f.Destination, f.Source
+							f.SourcePort, f.DestinationPort = f.DestinationPort, f.SourcePort
+							w.Add(w.clock, f)
+						}
+					}
+					w.play(1, host, event...)
+					discarded = discarded || w.discards(answers)
+				}
+				return discarded
+			}
+			play(100)
+			if tt.usualEnds {
+				w.usual[0].PPS /= 10
+				w.usual[1].PPS /= 10
+			}
+			if got := play(30, answers); got != tt.wantDiscard {
+				t.Errorf("discarded = %v, want %v", got, tt.wantDiscard)
+			}
+		})
+	}
+}
+
 // TestCarpetBombingRulesSpareServiceOnAttackedPort checks that the rules against a carpet-bombing
 // attack do not match the game traffic that the attack imitates, in the zone that receives that
 // traffic.

@@ -198,6 +198,22 @@ func (d *derivation) fullestBottleneck(load Rate) Bottleneck {
 	return fullest
 }
 
+// hasStatedRoom reports whether the line has a stated capacity, the current load fits it and every
+// circuit, and no measurement shows congestion.
+func (d *derivation) hasStatedRoom() bool {
+	load := sumSamples(d.current).rate
+	isFull := func(l Bottleneck) bool { return l.Full || l.Utilization(load, l.Elsewhere) >= congestion.NearlyFull }
+	fits := d.Line.Capacity.Bits > 0 && !slices.ContainsFunc(d.bottlenecks(false), isFull)
+	return fits && !d.Assessment.IsMeasuredAs(congestion.Congested)
+}
+
+// isDoubtfulWithRoom reports whether the traffic t may be responses that the targets have asked for,
+// as in a survey, and the line has room for it. A drop in the baseline traffic may then be a
+// coincidence, so it justifies a rate limit but no discard.
+func (d *derivation) isDoubtfulWithRoom(t *trafficTraits) bool {
+	return (t.answers || t.requested) && d.hasStatedRoom()
+}
+
 // exceedsStatedCapacity reports whether the load provably exceeds the stated capacity of the line
 // or of a shared circuit, or whether a transit circuit is full. It does not check for harm.
 func (d *derivation) exceedsStatedCapacity(load sampleTotals) bool {

@@ -119,8 +119,12 @@ func TestDeriveVerdictAndConfidence(t *testing.T) {
 			in.BothDirections = true
 			in.Outbound = reversed(answers)
 		}, signature.Doubtful, signature.ConfidenceDoubtful},
-		"unsolicited DNS answers": {answers, func(in *signature.Input) {
+		"unsolicited DNS answers that fit": {answers, func(in *signature.Input) {
 			roomy(in)
+			in.BothDirections = true
+			in.Outbound = reversed(sim.OfficeTraffic()...)
+		}, signature.Doubtful, signature.ConfidenceDoubtful},
+		"unsolicited DNS answers that fill the line": {answers, func(in *signature.Input) {
 			in.BothDirections = true
 			in.Outbound = reversed(sim.OfficeTraffic()...)
 		}, signature.Separable, signature.ConfidenceUnwanted},

@@ -169,6 +169,9 @@ func (d *derivation) partitionExcess(signatures []flowspec.Match, earlier harmFi
 		}
 		harm, findings := d.evaluateCandidateHarm(&t, load, c.findings)
 		c.findings = findings
+		if harm == provenHarm && d.isDoubtfulWithRoom(&t) {
+			harm = assumedHarm
+		}
 		withoutService := harm != provenHarm && d.isFloodWithoutService(&t, s.attack) && !d.mayHitUnseenService(&s, &t)
 		if withoutService {
 			harm = provenHarm

@@ -347,7 +347,7 @@ func (d *derivation) prepareSamples() []*annotatedSample {
 		p.varyAmbiguousFields(i)
 	}
 	excess := computeExcess(d.current, d.baseline.samples)
-	markUnwanted(excess, slices.Concat(d.Services, d.Demoted), d.requestEvidenceFor)
+	markUnwanted(excess, slices.Concat(d.Services, d.Demoted), d.requestEvidenceForDiscard)
 	if d.Learning {
 		unmarkPollingResponses(excess, d.Threshold)
 	}
@@ -564,7 +564,7 @@ func (d *derivation) relieveLine(planner reliefPlanner, c excessPartition, exces
 		floods = d.floodCandidates(c, excess, sumSamples(planner.load).rate)
 	}
 	// Recurring flows may be a crowd (loop/21) or a transfer, so they are only limited.
-	planner.mayDiscard = d.findings.harmProven && t.senders == Flowless
+	planner.mayDiscard = d.findings.harmProven && t.senders == Flowless && !d.isDoubtfulWithRoom(t)
 	return planner.proposeRelief(floods)
 }
 

@@ -147,6 +147,22 @@ func markUnwanted(excess []*annotatedSample, declared []flowspec.Match, requests
 	}
 }
 
+// requestEvidenceForDiscard is like requestEvidenceFor, but missing queries alone do not condemn DNS
+// responses that do no harm. The queries of a survey or a resolver may leave through a router that
+// exports no samples. Responses that a signature already discards stay unrequested, because that
+// discard hides their harm.
+func (d *derivation) requestEvidenceForDiscard(answers []*annotatedSample) requestEvidence {
+	evidence := d.requestEvidenceFor(answers)
+	if evidence != notRequested || d.Assessment.Suspected || d.Firewall.Failing {
+		return evidence
+	}
+	isNewDNS := func(p *annotatedSample) bool { return p.isDNSResponse() && !matchesAny(d.Previous, p) }
+	if holdsForMajority(answers, isNewDNS) && d.hasStatedRoom() {
+		return noEvidence
+	}
+	return evidence
+}
+
 // containsAmplification reports whether the excess contains long responses from many amplifiers at
 // the threshold's bit rate, which are neither declared nor known to be requested. Most responses to
 // a resolver are short. That is too little evidence for a discard if no response is oversized.
