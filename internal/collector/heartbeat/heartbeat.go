@@ -12,6 +12,7 @@ import (
 	"log/slog"
 	"math"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -190,10 +191,21 @@ func (r *Reporter) buildReport(now time.Time) *pb.ReportCollectorRequest {
 	}
 	r.trackOutboundOnly(detector.Exporters, now)
 	all := collectorConditions{hasCustomers: len(detector.Customers) > 0, shedding: received.Shedding, onlyOutboundSince: r.onlyOutboundSince}
-	for _, e := range received.Exporters {
+	for _, e := range busiestExporters(received.Exporters) {
 		c.Exporters = append(c.Exporters, r.evaluateExporter(e, counts[e.Address], all, now))
 	}
 	return &pb.ReportCollectorRequest{Collector: c, SentAt: timestamppb.New(now)}
+}
+
+// busiestExporters returns as many of the exporters as a node accepts in one report. If there are
+// more, it leaves out those that send the fewest flows.
+func busiestExporters(all []collector.ExporterStatus) []collector.ExporterStatus {
+	if len(all) <= collectorhealth.MaxExporters {
+		return all
+	}
+	all = slices.Clone(all)
+	slices.SortStableFunc(all, func(a, b collector.ExporterStatus) int { return cmp.Compare(b.FlowsPerSecond, a.FlowsPerSecond) })
+	return all[:collectorhealth.MaxExporters]
 }
 
 func (r *Reporter) customerProto(c detect.CustomerStatus, now time.Time) *pb.CustomerDetection {

@@ -89,3 +89,24 @@ func TestExporterStateIsDerivedFromHeartbeats(t *testing.T) {
 		})
 	}
 }
+
+// TestReportHasNoMoreExportersThanNodesAccept checks that a collector with too many exporters reports
+// the busiest ones. A node would refuse the whole report otherwise, and show the collector as down.
+func TestReportHasNoMoreExportersThanNodesAccept(t *testing.T) {
+	var status collector.Status
+	address := netip.MustParseAddr("198.18.0.0")
+	for range collectorhealth.MaxExporters + 1 {
+		address = address.Next()
+		status.Exporters = append(status.Exporters, collector.ExporterStatus{Status: decode.Status{Address: address}})
+	}
+	status.Exporters[collectorhealth.MaxExporters].FlowsPerSecond = 100
+	r := New(Config{Name: "c"}, Deps{
+		Logger:    slog.New(slog.DiscardHandler),
+		Collector: func() collector.Status { return status },
+		Detector:  func() detect.Status { return detect.Status{} },
+	})
+	got := r.buildReport(time.Now()).GetCollector().GetExporters()
+	if len(got) != collectorhealth.MaxExporters || got[0].GetAddress() != address.String() {
+		t.Errorf("the report has %d exporters, first %s; want %d, first %s", len(got), got[0].GetAddress(), collectorhealth.MaxExporters, address)
+	}
+}
