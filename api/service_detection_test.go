@@ -53,8 +53,8 @@ func TestForgetCollectorIsAudited(t *testing.T) {
 }
 
 // TestLeaderEnforcesObserveMode checks that the leader starts no mitigation for a customer in
-// observe mode, even if a collector with an outdated inventory signals an attack. The mode does not
-// apply to other detectors.
+// observe mode, even if a collector with an outdated inventory signals an attack, or another
+// detector does.
 func TestLeaderEnforcesObserveMode(t *testing.T) {
 	l := newLab(t, "n1", "n2")
 	l.loadSample()
@@ -69,12 +69,11 @@ func TestLeaderEnforcesObserveMode(t *testing.T) {
 	if _, err := pb.NewDetectionServiceClient(l.dial("n1", auth.Detector, "flows")).ReportCollector(t.Context(), report); err != nil {
 		t.Fatal(err)
 	}
-	// The index is the expected number of mitigations: 0 after flows signals, and 1 after fnm does.
-	for mitigations, detector := range []string{"flows", "fnm"} {
+	for _, detector := range []string{"flows", "fnm"} {
 		request := &pb.ReportRequest{Signals: []*pb.Signal{signal("a", 1, pb.SignalKind_SIGNAL_KIND_START)}}
 		answer, err := pb.NewSignalServiceClient(l.dial("n2", auth.Detector, detector)).Report(t.Context(), request)
-		if err != nil || l.fake.State().ActiveCountOf(owner.ID) != mitigations {
-			t.Errorf("Report() by %s = %v, %v; want %d active mitigations afterwards", detector, answer, err, mitigations)
+		if err != nil || l.fake.State().ActiveCountOf(owner.ID) != 0 {
+			t.Errorf("Report() by %s = %v, %v; want no active mitigation afterwards", detector, answer, err)
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -86,9 +87,10 @@ func (s *rolloutService) SetMode(ctx context.Context, req *pb.SetModeRequest) (*
 		st := s.ctrl.State()
 		resp := &pb.SetModeResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text, Summary: s.deps.Collectors.Summary(st)}
 		if s.deps.Collectors.Empty() {
-			const text = "No collector has reported, so this mode has no effect yet. It does not apply to other detectors, or to collectors that are too old to report."
+			const text = "No collector has reported, so the built-in detector is not running yet."
 			resp.Summary.Warnings = append(resp.Summary.Warnings, &pb.Advice{Kind: "no_collector", Text: text})
 		}
+		resp.Summary.Warnings = append(resp.Summary.Warnings, rollout.UnboundDetectors(st)...)
 		if order.Mode == inventory.DetectionObserve {
 			resp.Running = s.automaticMitigationIDs(st, order)
 		}
@@ -96,13 +98,14 @@ func (s *rolloutService) SetMode(ctx context.Context, req *pb.SetModeRequest) (*
 	})
 }
 
-// automaticMitigationIDs returns the IDs of the announced mitigations that collectors started for
-// the customers that the request selects.
+// automaticMitigationIDs returns the IDs of the announced mitigations that were started for the
+// customers that the request selects, by detectors to which observe mode applies.
 func (s *rolloutService) automaticMitigationIDs(st *policy.State, order *decide.SetModeRequest) (ids []string) {
 	detectors := s.deps.Collectors.Detectors()
 	for m := range st.Active() {
 		selected := order.All || slices.Contains(order.Customers, string(m.Customer))
-		if selected && m.Announced() && slices.Contains(detectors, m.Source) {
+		bound := m.Origin == record.FromPolicy && st.ModesBindAllDetectors() || slices.Contains(detectors, m.Source)
+		if selected && m.Announced() && bound {
 			ids = append(ids, fmt.Sprintf("M%d", m.ID))
 		}
 	}

@@ -49,8 +49,7 @@ func TestSetModeIsPublishedAndEnforced(t *testing.T) {
 	}
 }
 
-// TestSetModeWarnsIfNoCollectorReported checks that SetMode warns that the mode has no effect if no
-// collector has reported yet.
+// TestSetModeWarnsIfNoCollectorReported checks that SetMode warns if no collector has reported yet.
 func TestSetModeWarnsIfNoCollectorReported(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
@@ -59,5 +58,23 @@ func TestSetModeWarnsIfNoCollectorReported(t *testing.T) {
 	warnings := set.GetSummary().GetWarnings()
 	if err != nil || len(warnings) != 1 || warnings[0].GetKind() != "no_collector" {
 		t.Errorf("SetMode() = %v, %v; want one warning of kind no_collector", set, err)
+	}
+}
+
+// TestObserveModeAppliesToEveryDetector checks that a detector without a collector starts no
+// mitigation in observe mode, and does once the customers are live.
+func TestObserveModeAppliesToEveryDetector(t *testing.T) {
+	l := newLab(t, "n1")
+	l.loadSample()
+	rollout := pb.NewRolloutServiceClient(l.dial("n1", auth.Operator, "alice"))
+	detector := pb.NewSignalServiceClient(l.dial("n1", auth.Detector, "fastnetmon"))
+	for wantActive, mode := range []string{"observe", "mitigate"} {
+		if _, err := rollout.SetMode(t.Context(), &pb.SetModeRequest{RequestId: mode, Reason: "test", Mode: mode, All: true}); err != nil {
+			t.Fatal(err)
+		}
+		answer, err := detector.Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{signal(mode, 1, pb.SignalKind_SIGNAL_KIND_START)}})
+		if err != nil || l.fake.State().ActiveCount() != wantActive {
+			t.Errorf("%s: Report() = %v, %v; want %d active mitigations afterwards", mode, answer, err, wantActive)
+		}
 	}
 }

@@ -333,13 +333,12 @@ func MalformedVerdict(list []reason.Violation) *pb.Verdict {
 // observe mode, so that they start no mitigation. A collector with the current inventory would have
 // sent them that way. It updates the argument facts to match.
 //
-// The mode is a setting of the built-in detector, so other detectors' signals are unchanged. The
-// input slice is not modified, and a follower forwards the original signals.
+// The input slice is not modified, and a follower forwards the original signals.
 func (s *signalService) enforceObserveMode(detector string, signals []attack.Signal, facts []incident.Facts) []attack.Signal {
-	if !s.deps.Collectors.HasDetector(detector) {
+	state := s.ctrl.State()
+	if !state.ModesBindAllDetectors() && !s.deps.Collectors.HasDetector(detector) {
 		return signals
 	}
-	state := s.ctrl.State()
 	signals = slices.Clone(signals)
 	observed := func(target netip.Prefix) bool {
 		return detectionMode(state, detector, target) == inventory.DetectionObserve

@@ -72,13 +72,52 @@ func (s *State) DetectorMode(name string) inventory.DetectionMode {
 }
 
 // InObserveMode reports whether observe mode is set for the customer of m or, if the customer has
-// no mode, for the detector of m. Only the built-in detector is bound by observe mode.
+// no mode, for the detector of m. See ModesBindAllDetectors.
 func (s *State) InObserveMode(m *record.Mitigation) bool {
 	var mode inventory.DetectionMode
 	if c, ok := s.Customer(m.Customer); ok {
 		mode = s.CustomerMode(c)
 	}
 	return cmp.Or(mode, s.DetectorMode(m.Source)) == inventory.DetectionObserve
+}
+
+// otherDetectors is the reference under which a stored mode exempts all detectors but the built-in
+// one from observe mode. No detector can have this name.
+func otherDetectors() inventory.DocumentRef {
+	return inventory.DocumentRef{Kind: inventory.KindDetector, Name: "*"}
+}
+
+// ModesBindAllDetectors reports whether observe mode applies to every detector. Below Level9 it
+// applies only to the built-in one. A cluster that reaches that level with observe mode set keeps
+// that meaning until a command sets the mode of all customers, so that the upgrade ends no protection.
+func (s *State) ModesBindAllDetectors() bool {
+	return s.Level() >= Level9 && s.StoredMode(otherDetectors()) == ""
+}
+
+// KeepOtherDetectorsLive returns the changes that must accompany a raise to Level9, so that no
+// detector that starts rules today falls under observe mode.
+func (s *State) KeepOtherDetectorsLive() []Change {
+	if s.Level() >= Level9 || !s.ObservesOtherDetectors() {
+		return nil
+	}
+	return []Change{&PutDetectionMode{For: otherDetectors(), Mode: inventory.DetectionMitigate}}
+}
+
+// ObservesOtherDetectors reports whether observe mode is set for the network, for a customer, or for
+// a detector that does not have the usual name of the built-in one.
+func (s *State) ObservesOtherDetectors() bool {
+	const builtIn = "flows"
+	for c := range s.Customers() {
+		if s.CustomerMode(c) == inventory.DetectionObserve {
+			return true
+		}
+	}
+	for d := range s.Documents(inventory.KindDetector) {
+		if name := d.Ref().Name; name != builtIn && s.DetectorMode(name) == inventory.DetectionObserve {
+			return true
+		}
+	}
+	return s.StoredMode(inventory.DocumentRef{}) == inventory.DetectionObserve
 }
 
 // StatesNewMode reports whether applying the document d would give its field detection.mode a new,

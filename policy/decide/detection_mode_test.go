@@ -35,7 +35,9 @@ func TestDetectionModeOverridesSurviveApplies(t *testing.T) {
 		{"going live", &decide.SetModeRequest{Mode: live, Customers: []string{"pilot", "pilot"}}, live},
 		{"the customer's document changes without a mode", customer("b", ""), live},
 		{"a new mode in the document", customer("b", observe), observe},
-		{"all go live", &decide.SetModeRequest{Mode: live, All: true}, live},
+		{"all go live, which spares the customer", &decide.SetModeRequest{Mode: live, All: true}, observe},
+		{"the customer goes live by name", &decide.SetModeRequest{Mode: live, Customers: []string{"pilot"}}, live},
+		{"all go live, which does not undo that", &decide.SetModeRequest{Mode: live, All: true}, live},
 		{"the document's old mode again", customer("c", observe), live},
 		{"the document loses its mode", customer("c", ""), live},
 		{"all go back", &decide.SetModeRequest{Mode: observe, All: true}, observe},
@@ -44,7 +46,8 @@ func TestDetectionModeOverridesSurviveApplies(t *testing.T) {
 		{"all go back again", &decide.SetModeRequest{Mode: observe, All: true}, observe},
 		{"the network's old mode again", detector("c", live), observe},
 		{"the document states a mode again", customer("c", observe), observe},
-		{"all go live again", &decide.SetModeRequest{Mode: live, All: true}, live},
+		{"all go live again", &decide.SetModeRequest{Mode: live, All: true}, observe},
+		{"the customer follows by name", &decide.SetModeRequest{Mode: live, Customers: []string{"pilot"}}, live},
 		{"the network's document changes to observe", detector("c", observe), observe},
 		{"the customer's document says live", customer("c", live), live},
 		{"a command sets all to observe", &decide.SetModeRequest{Mode: observe, All: true}, observe},
@@ -67,4 +70,28 @@ func TestDetectionModeOverridesSurviveApplies(t *testing.T) {
 	w.must(record.Refused, reason.UnknownCustomer, &decide.SetModeRequest{Mode: live, Customers: []string{"pilot", "typo"}})
 	w.must(record.Refused, reason.Malformed, &decide.SetModeRequest{Mode: live})
 	w.must(record.Refused, reason.Malformed, &decide.SetModeRequest{Mode: "on", All: true})
+}
+
+// TestUpgradeKeepsOtherDetectorsLive checks that observe mode which was set before Level9 does not
+// begin to bind other detectors when the level is raised, but only with the next command for all.
+func TestUpgradeKeepsOtherDetectorsLive(t *testing.T) {
+	observeAll := &decide.SetModeRequest{Mode: inventory.DetectionObserve, All: true}
+	observing := inventory.Detection{Mode: inventory.DetectionObserve}
+	for name, tt := range map[string]struct {
+		before    decide.Request
+		wantBound bool
+	}{
+		"a command for all":                {observeAll, false},
+		"a customer's document":            {applyOf(&inventory.Customer{ID: "pilot", Official: pfxs("198.18.7.0/24"), Detection: observing}), false},
+		"another detector's document":      {applyOf(&inventory.Detector{Name: "fnm-1", Trust: 1, Detection: observing}), false},
+		"the built-in detector's document": {applyOf(&inventory.Detector{Name: "flows", Trust: 1, Detection: observing}), true},
+	} {
+		w := worldAt(t, policy.LevelNetwork, baseDocs()...)
+		w.decide(tt.before)
+		expectEqual(t, name+": bound before the raise", false, w.s.ModesBindAllDetectors())
+		w.must(record.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.Level9})
+		expectEqual(t, name+": bound after the raise", tt.wantBound, restored(t, w.s).ModesBindAllDetectors())
+		w.must(record.Merged, reason.ModeSet, observeAll)
+		expectEqual(t, name+": bound after the next command", true, w.s.ModesBindAllDetectors())
+	}
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
-// DetectionMode specifies whether the built-in detector only observes attacks or also requests
-// mitigations.
+// DetectionMode specifies whether the attacks that detectors report are only observed or also
+// mitigated.
 type DetectionMode string
 
 // The values of DetectionMode.
@@ -18,7 +18,7 @@ const (
 )
 
 // Detection holds the settings of the built-in detector, for the whole network or for one customer.
-// A zero field keeps the inherited value.
+// Mode applies to other detectors too. A zero field keeps the inherited value.
 type Detection struct {
 	Mode       DetectionMode             `level:"5"`
 	MinRate    flowspec.BytesPerSecond   `level:"5"`

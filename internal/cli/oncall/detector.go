@@ -80,16 +80,17 @@ const (
 	detectorTrialLong = `Counts the incidents that were seen in observe mode, and lists what to set up
 before going live. Mark a false alarm with tidegate attack mark.`
 
-	detectorLiveLong = `Enables automatic mitigation, according to the policies, of the attacks that the
-collectors detect on these customers. The command first shows the results of observe mode
-and any missing setup, and asks for confirmation on a terminal. Collectors apply the change
-within 15 seconds, without a restart.
+	detectorLiveLong = `Enables automatic mitigation, according to the policies, of the attacks that are
+detected on these customers. The command first shows the results of observe mode and any
+missing setup, and asks for confirmation on a terminal. Collectors apply the change within
+15 seconds, without a restart. --all leaves out customers whose own document sets observe
+mode; name them to take them live.
 
   tidegate detector live uni-a uni-b --reason "a week without false alarms"`
 
-	detectorObserveLong = `Attacks on these customers are still listed, but the collectors start no new
+	detectorObserveLong = `Attacks on these customers are still listed, but no detector starts a new
 mitigation. Running mitigations stay until they end or you withdraw them. Manual
-mitigations and other detectors are not affected.
+mitigations are not affected.
 
   tidegate detector observe uni-a --reason "false alarm during backups"`
 )

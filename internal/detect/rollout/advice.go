@@ -46,6 +46,17 @@ func OutdatedDefaults(s *policy.State) []*pb.Advice {
 			"Apply them again from tidegate policy defaults, or rename those that you want to keep.")
 }
 
+// UnboundDetectors returns advice if observe mode is set but applies only to the built-in detector,
+// as it did before an upgrade.
+func UnboundDetectors(s *policy.State) []*pb.Advice {
+	if s.ModesBindAllDetectors() || !s.ObservesOtherDetectors() {
+		return nil
+	}
+	const text = "Observe mode applies only to the built-in detector, as before the upgrade, so other detectors still start rules. " +
+		"To apply it to them too, run tidegate detector observe --all or live --all after tidegate cluster finalize."
+	return []*pb.Advice{{Kind: "observe_built_in_only", Text: text}}
+}
+
 // capacityAdvice lists the selected customers that have neither a capacity nor ports in their
 // document.
 func capacityAdvice(s *policy.State, selected func(customer string) bool) []*pb.Advice {

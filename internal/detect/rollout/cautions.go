@@ -25,8 +25,6 @@ func ApplyWarnings(s *policy.State, collectors *collectorhealth.Registry, applie
 		mode := inventory.DetectionOf(d).Mode
 		stored := s.StoredMode(ref)
 		switch {
-		case ref.Kind == inventory.KindDetector && len(detectors) > 0 && !slices.Contains(detectors, ref.Name):
-			// No collector uses this document.
 		case mode == "" && losesMode(ref):
 			dropped = append(dropped, ref.String())
 		case mode == "" || mode == stored:
@@ -37,7 +35,7 @@ func ApplyWarnings(s *policy.State, collectors *collectorhealth.Registry, applie
 		}
 	}
 	for _, ref := range removed {
-		if ref.Kind == inventory.KindDetector && slices.Contains(detectors, ref.Name) && losesMode(ref) {
+		if ref.Kind == inventory.KindDetector && losesMode(ref) {
 			dropped = append(dropped, ref.String())
 		}
 	}

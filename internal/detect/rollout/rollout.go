@@ -78,8 +78,8 @@ func (f Facts) missedHarmAdvice(selected func(customer string) bool) []*pb.Advic
 		"Incidents that harmed a customer, and were neither mitigated nor reported in observe mode: %s. Review them with tidegate attack show.")
 }
 
-// observeModeAdvice lists the selected customers whose own document sets observe mode. Going live
-// overrides that mode, although an admin may have meant to keep it.
+// observeModeAdvice lists the selected customers whose own document sets observe mode. They go live
+// only if the command names them.
 func (f Facts) observeModeAdvice(selected func(customer string) bool) []*pb.Advice {
 	var names []string
 	for c := range f.State.Customers() {
@@ -88,7 +88,7 @@ func (f Facts) observeModeAdvice(selected func(customer string) bool) []*pb.Advi
 			names = append(names, string(c.ID))
 		}
 	}
-	return collectorhealth.NewAdvice("observed_by_document", names, "Customers whose own document sets observe mode: %s. Going live overrides that.")
+	return collectorhealth.NewAdvice("observed_by_document", names, "Customers whose own document sets observe mode: %s. They go live only if you name them.")
 }
 
 func countIncident(tally *pb.TrialTally, in *pb.Incident) {

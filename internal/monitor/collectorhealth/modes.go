@@ -183,5 +183,5 @@ func UnusedSettingsAdvice(documents []inventory.Document, detectors []string) []
 	if len(detectors) == 0 {
 		fix = "No collector has reported yet; collectors from tidegate init use the Detector document named flows."
 	}
-	return NewAdvice("unused_settings", unused, "The detection settings of %s apply to no collector. %s", fix)
+	return NewAdvice("unused_settings", unused, "The detection settings of %s apply to no collector. %s Other detectors follow only the mode.", fix)
 }

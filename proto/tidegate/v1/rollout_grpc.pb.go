@@ -27,8 +27,8 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// RolloutService switches customers between observe mode and automatic mitigation ("live"). It
-// affects only the built-in detector.
+// RolloutService switches customers between observe mode and automatic mitigation ("live"). The
+// mode applies to every detector.
 type RolloutServiceClient interface {
 	// GetTrial returns the incidents found in observe mode, and the setup that is missing before
 	// going live.
@@ -70,8 +70,8 @@ func (c *rolloutServiceClient) SetMode(ctx context.Context, in *SetModeRequest, 
 // All implementations must embed UnimplementedRolloutServiceServer
 // for forward compatibility.
 //
-// RolloutService switches customers between observe mode and automatic mitigation ("live"). It
-// affects only the built-in detector.
+// RolloutService switches customers between observe mode and automatic mitigation ("live"). The
+// mode applies to every detector.
 type RolloutServiceServer interface {
 	// GetTrial returns the incidents found in observe mode, and the setup that is missing before
 	// going live.

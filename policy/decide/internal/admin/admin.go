@@ -51,7 +51,11 @@ func DecideSetMode(s *policy.State, r *SetModeRequest) decision.Decision {
 	selection := reason.List(ids, strings.Clone)
 	if r.All {
 		selection = "all customers, including new ones"
-		changes = setModeForAll(s, r.Mode)
+		var spared []string
+		changes, spared = setModeForAll(s, r.Mode)
+		if len(spared) > 0 {
+			selection += ", except " + reason.List(spared, strings.Clone) + ": a customer whose document sets observe mode goes live only by name"
+		}
 	}
 	why := reason.ModeSet.Textf("the detection mode is now %s for %s", r.Mode, selection)
 	// This records the new mode in the audit log.
@@ -60,23 +64,33 @@ func DecideSetMode(s *policy.State, r *SetModeRequest) decision.Decision {
 }
 
 // setModeForAll returns the changes that make mode the default, remove the other stored modes, and
-// override each document that specifies a different mode.
-func setModeForAll(s *policy.State, mode inventory.DetectionMode) []policy.Change {
-	changes := []policy.Change{&policy.PutDetectionMode{Mode: mode}}
+// override each document that specifies a different mode. Going live leaves the customers alone whose
+// own document sets observe mode. It also returns the IDs of those that therefore stay in that mode.
+func setModeForAll(s *policy.State, mode inventory.DetectionMode) (changes []policy.Change, spared []string) {
+	keeps := map[inventory.DocumentRef]bool{{}: true}
+	for c := range s.Customers() {
+		if mode == inventory.DetectionMitigate && c.Detection.Mode == inventory.DetectionObserve {
+			keeps[c.Ref()] = true
+			if s.CustomerMode(c) == inventory.DetectionObserve {
+				spared = append(spared, string(c.ID))
+			}
+		}
+	}
+	changes = []policy.Change{&policy.PutDetectionMode{Mode: mode}}
 	for stored := range s.StoredModes() {
-		if stored.For != (inventory.DocumentRef{}) {
+		if !keeps[stored.For] {
 			changes = append(changes, &policy.PutDetectionMode{For: stored.For})
 		}
 	}
 	for _, kind := range []inventory.DocumentKind{inventory.KindDetector, inventory.KindCustomer} {
 		for document := range s.Documents(kind) {
 			stated := inventory.DetectionOf(document).Mode
-			if stated != "" && stated != mode {
+			if stated != "" && stated != mode && !keeps[document.Ref()] {
 				changes = append(changes, &policy.PutDetectionMode{For: document.Ref(), Mode: mode})
 			}
 		}
 	}
-	return changes
+	return changes, spared
 }
 
 // FreezeRequest freezes the cluster, which stops policies from starting, escalating or reviving

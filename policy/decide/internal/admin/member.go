@@ -246,6 +246,9 @@ func decideFinalize(s *policy.State, r *FinalizeRequest) decision.Decision {
 		d.Changes = append(d.Changes, &policy.BeginAudit{})
 	}
 	d.Changes = append(d.Changes, lifecycle.MarkLegacyConfidence(s)...)
+	if r.Level >= policy.Level9 {
+		d.Changes = append(d.Changes, s.KeepOtherDetectorsLive()...)
+	}
 	if marks, ids := lifecycle.MarkUncomposed(s); len(ids) > 0 {
 		d.Changes = append(d.Changes, marks...)
 		d.Verdict.Reason.Text += fmt.Sprintf("; %s overlap, and keep their current rules", record.MitigationList(ids))
