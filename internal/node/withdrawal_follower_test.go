@@ -58,7 +58,7 @@ func TestSpeakerWithdrawsStaleRoutesIfControllerLags(t *testing.T) {
 	response := func(revision uint64, keys ...string) *pb.WantedRoutesResponse {
 		out := &pb.WantedRoutesResponse{Revision: revision}
 		for _, k := range keys {
-			out.Routes = append(out.Routes, &pb.WantedRoute{Key: []byte(k)})
+			out.Routes = append(out.Routes, &pb.WantedRoute{Key: []byte(k), Rule: discardRule})
 		}
 		return out
 	}
@@ -76,7 +76,7 @@ func TestSpeakerWithdrawsStaleRoutesIfControllerLags(t *testing.T) {
 		{name: "one of the others is dead too", n3: response(12, "a"), want: 1},
 		{name: "one of the others lags too", n2: response(10, "a", "b"), n3: response(12, "a"), want: 1},
 		{name: "the controller follows a moment later", n2: response(12, "a"), want: 2, between: func(n *remote.Narrowed) {
-			if err := n.Set(t.Context(), wanted.Set{Revision: 12, Routes: routes("a", "c")}); err != nil {
+			if err := n.Set(t.Context(), wanted.Set{Revision: 12, Routes: routes(t, "a", "c")}); err != nil {
 				t.Error(err)
 			}
 		}},
@@ -97,7 +97,7 @@ func TestSpeakerWithdrawsStaleRoutesIfControllerLags(t *testing.T) {
 					return fakeNodeConn{response: map[string]*pb.WantedRoutesResponse{"n2": tt.n2, "n3": tt.n3}[m.ID]}, nil
 				},
 			}
-			if err := narrowed.Set(t.Context(), wanted.Set{Revision: 10, Routes: routes("a", "b")}); err != nil {
+			if err := narrowed.Set(t.Context(), wanted.Set{Revision: 10, Routes: routes(t, "a", "b")}); err != nil {
 				t.Fatal(err)
 			}
 			f.withdrawAndNotifyMembers(t.Context())
@@ -147,7 +147,7 @@ func TestFollowerWaitsForSlightlyLateController(t *testing.T) {
 			// it once the speaker has none left.
 			for ; q < 50 && got == 0; q++ {
 				say.Revision = 100 * q
-				if err := narrowed.Set(t.Context(), wanted.Set{Revision: tt.told(q), Routes: slices.Repeat(routes("a"), tt.routes)}); err != nil {
+				if err := narrowed.Set(t.Context(), wanted.Set{Revision: tt.told(q), Routes: slices.Repeat(routes(t, "a"), tt.routes)}); err != nil {
 					t.Fatal(err)
 				}
 				if f.withdrawAndNotifyMembers(t.Context()); s.routes == 0 {
@@ -195,10 +195,18 @@ func TestViewFromResponse(t *testing.T) {
 	}
 }
 
-func routes(keys ...string) []*wanted.Route {
+// discardRule is the rule of every route that the tests identify only by its key.
+const discardRule = "dst 203.0.113.9/32 => discard"
+
+func routes(t *testing.T, keys ...string) []*wanted.Route {
+	t.Helper()
+	rule, err := flowspec.ParseRule(discardRule)
+	if err != nil {
+		t.Fatal(err)
+	}
 	var out []*wanted.Route
 	for _, k := range keys {
-		out = append(out, &wanted.Route{Key: flowspec.Key(k), Groups: []string{"edge"}})
+		out = append(out, &wanted.Route{Key: flowspec.Key(k), Rule: rule, Groups: []string{"edge"}})
 	}
 	return out
 }
