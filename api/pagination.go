@@ -96,5 +96,10 @@ func (s *inventoryService) ListDocuments(ctx context.Context, req *pb.ListDocume
 		}
 		resuming = false // Later kinds are listed from their first document.
 	}
+	if req.GetWithProgress() {
+		if d := convert.ProgressProto(st); d != nil {
+			out.Documents = append(out.Documents, d)
+		}
+	}
 	return out, nil
 }

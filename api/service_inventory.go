@@ -37,6 +37,7 @@ func parseApplyRequest(v *convert.Violations, docs []*pb.Document, deletes []*pb
 	out, list := convert.DocumentsFromProto(docs)
 	v.List = append(v.List, list...)
 	r := &decide.ApplyRequest{Documents: out, Prune: prune, AllowRemovals: int(allow)}
+	v.List = append(v.List, convert.AddProgress(r, docs)...)
 	for _, ref := range deletes {
 		r.Deletes = append(r.Deletes, inventory.DocumentRef{Kind: inventory.DocumentKind(ref.GetKind()), Name: ref.GetName()})
 	}

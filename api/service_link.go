@@ -250,7 +250,7 @@ func (s *linkService) GetLink(_ context.Context, req *pb.GetLinkRequest) (*pb.Ge
 	}
 	out := &pb.GetLinkResponse{Link: linkRecordProto(st, l), Days: recentLinkUsageDays(l.Record), Events: linkEvents(st, l), Read: s.readInfo(st)}
 	if !l.Plan.Empty() {
-		out.Plan = linkPlanProto(l.Plan)
+		out.Plan = convert.LinkPlanProto(l.Plan)
 	}
 	return out, nil
 }

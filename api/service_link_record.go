@@ -190,11 +190,3 @@ func linkEvents(st *policy.State, l *record.Link) []*pb.LinkEvent {
 	slices.SortStableFunc(out, func(a, b *pb.LinkEvent) int { return a.GetAt().AsTime().Compare(b.GetAt().AsTime()) })
 	return out
 }
-
-func linkPlanProto(p *links.Plan) *pb.LinkPlan {
-	out := &pb.LinkPlan{Customer: p.Customer, Owner: p.Owner, Deadline: p.Deadline.String(), Notes: p.Notes}
-	for _, at := range p.MovesTo {
-		out.MovesTo = append(out.MovesTo, at.String())
-	}
-	return out
-}

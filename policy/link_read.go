@@ -115,6 +115,9 @@ func (s *State) LinkBlock(name string) *links.Block {
 	return &links.Block{Name: name}
 }
 
+// LinkBlocks yields the data that operators have recorded for blocks of link addresses, by name.
+func (s *State) LinkBlocks() iter.Seq[*links.Block] { return s.linkBlocks.Values() }
+
 // Ledger returns the link ledger. The caller must not modify it.
 func (s *State) Ledger() *links.Ledger { return &s.ledger }
 

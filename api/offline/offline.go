@@ -69,12 +69,14 @@ func (e *InvalidError) Error() string {
 func New(documents []*pb.Document, now time.Time) (*Cluster, error) {
 	const operator = "operator/rehearsal"
 	valid, violations := convert.DocumentsFromProto(documents)
+	request := &decide.ApplyRequest{Documents: valid}
+	violations = append(violations, convert.AddProgress(request, documents)...)
 	if len(violations) > 0 {
 		return nil, &InvalidError{convert.ViolationsProto(violations)}
 	}
 	c := &Cluster{state: policy.NewState(), start: now, now: now, lastReports: map[record.MitigationID]lastReport{}}
 	c.decideAndApply(operator, &decide.FinalizeRequest{Level: policy.LevelMax})
-	decision := c.decideAndApply(operator, &decide.ApplyRequest{Documents: valid})
+	decision := c.decideAndApply(operator, request)
 	switch {
 	case len(decision.Violations) > 0:
 		return nil, &InvalidError{convert.ViolationsProto(decision.Violations)}

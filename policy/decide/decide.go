@@ -74,7 +74,8 @@ func dispatch(s *policy.State, r Request, e policy.Entry) Decision {
 	case *WithdrawAllRequest:
 		return manual.WithQualificationCancelled(manual.DecideWithdrawAll(s, r, e), s, r, e)
 	case *ApplyRequest:
-		return apply.Decide(s, r, e)
+		progress := admin.Progress{Modes: r.Modes, LinkPlans: r.LinkPlans, LinkBlocks: r.LinkBlocks}
+		return progress.AddTo(apply.Decide(s, r, e), s, e)
 	case *ExpireRequest:
 		return approval.DecideExpire(s, e)
 	case *ReviewUnassignedRequest:

@@ -33,6 +33,13 @@ const (
 	KindNetwork        DocumentKind = "Network"
 )
 
+// KindProgress and ProgressName identify the document that carries the records of commands in an
+// export. It is not stored, and is therefore no Document.
+const (
+	KindProgress DocumentKind = "Progress"
+	ProgressName              = "default"
+)
+
 // DocumentRef identifies a document by its kind and name.
 type DocumentRef struct {
 	Kind DocumentKind

@@ -61,6 +61,9 @@ func convertDocumentChunk(in []*pb.Document, first int, violationCount *atomic.I
 		if violationCount.Load() >= maxViolations {
 			break
 		}
+		if d.GetProgress() != nil {
+			continue // See AddProgress.
+		}
 		v := &Violations{}
 		if doc := documentFromProto(v, d); doc == nil {
 			v.Add(indexedField("documents", first+i), "the document is empty", "specify a "+KindNames)

@@ -129,6 +129,9 @@ func TestEveryDocumentFieldRoundTrips(t *testing.T) {
 		seen[m.FullName()] = true
 		for i := range m.Fields().Len() {
 			f := m.Fields().Get(i)
+			if f.FullName() == "tidegate.v1.Document.progress" {
+				continue // It is no stored document; see TestExportRebuildsModesAndLinkDates.
+			}
 			if !told[f.FullName()] {
 				t.Errorf("DocumentProto never sets %s", f.FullName())
 			}

@@ -23,7 +23,11 @@ func documentListCommand(a *cli.App) *cobra.Command {
 	var kind string
 	c := a.NewLongRunningCommand("list", "list documents; with -o yaml, print the inventory in a form that apply accepts", "", cli.ExactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
-			return p.DocumentPages(a.DocumentPages(ctx, c, kind))
+			return p.DocumentPages(cli.Paginate(ctx, func(ctx context.Context, token string) (*pb.ListDocumentsResponse, error) {
+				// Only an export needs the records of commands, which are no stored document.
+				export := kind == "" && p.Format != output.Table
+				return c.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: kind, PageSize: cli.ListPageSize, PageToken: token, WithProgress: export})
+			}))
 		})
 	c.Flags().StringVar(&kind, "kind", "",
 		"list only this kind: Customer, ProtectedBlock, Network, Router, Profile, Upstream, Scrubber, Policy, Safeguards or Detector")

@@ -175,9 +175,9 @@ func TestParseReportsMalformedDocuments(t *testing.T) {
 		{"empty", "", []string{`f: there is no document in the file; begin one with kind: Customer, for example`}},
 		{"comment only", "# nothing\n", []string{`f: there is no document in the file; begin one with kind: Customer, for example`}},
 		{"separators only", "---\n---\n", []string{`f: there is no document in the file; begin one with kind: Customer, for example`}},
-		{"no kind", "id: a\n", []string{`f:1:1: kind: is missing; write kind: with one of Customer, ProtectedBlock, Router, Policy, Safeguards, Detector, Upstream, Scrubber, Profile, Network`}},
+		{"no kind", "id: a\n", []string{`f:1:1: kind: is missing; write kind: with one of Customer, ProtectedBlock, Router, Policy, Safeguards, Detector, Upstream, Scrubber, Profile, Network, Progress`}},
 		{"unknown kind", "kind: Custmer\nid: a\n", []string{`f:1:7: kind: "Custmer" is not a valid document kind; did you mean Customer?`}},
-		{"unknown kind far away", "kind: Zebra\n", []string{`f:1:7: kind: "Zebra" is not a valid document kind; valid kinds are Customer, ProtectedBlock, Router, Policy, Safeguards, Detector, Upstream, Scrubber, Profile, Network`}},
+		{"unknown kind far away", "kind: Zebra\n", []string{`f:1:7: kind: "Zebra" is not a valid document kind; valid kinds are Customer, ProtectedBlock, Router, Policy, Safeguards, Detector, Upstream, Scrubber, Profile, Network, Progress`}},
 		{"unknown key", "kind: Customer\nid: a\noficial: [203.0.113.0/24]\n", []string{`f:3:1: oficial: unknown key; did you mean "official"?`}},
 		{
 			"unknown key below", "kind: Customer\nid: a\nlinks:\n  - prefix: 203.0.113.4/30\n    ifname: x\n",

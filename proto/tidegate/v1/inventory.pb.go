@@ -37,6 +37,7 @@ type Document struct {
 	//	*Document_Scrubber
 	//	*Document_Profile
 	//	*Document_Network
+	//	*Document_Progress
 	Document      isDocument_Document `protobuf_oneof:"document"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -169,6 +170,15 @@ func (x *Document) GetNetwork() *Network {
 	return nil
 }
 
+func (x *Document) GetProgress() *Progress {
+	if x != nil {
+		if x, ok := x.Document.(*Document_Progress); ok {
+			return x.Progress
+		}
+	}
+	return nil
+}
+
 type isDocument_Document interface {
 	isDocument_Document()
 }
@@ -213,6 +223,10 @@ type Document_Network struct {
 	Network *Network `protobuf:"bytes,10,opt,name=network,proto3,oneof"`
 }
 
+type Document_Progress struct {
+	Progress *Progress `protobuf:"bytes,11,opt,name=progress,proto3,oneof"`
+}
+
 func (*Document_Customer) isDocument_Document() {}
 
 func (*Document_ProtectedBlock) isDocument_Document() {}
@@ -232,6 +246,194 @@ func (*Document_Scrubber) isDocument_Document() {}
 func (*Document_Profile) isDocument_Document() {}
 
 func (*Document_Network) isDocument_Document() {}
+
+func (*Document_Progress) isDocument_Document() {}
+
+// Progress carries what commands have recorded beside the documents, so that an export can rebuild
+// a cluster. It is not stored as a document. An apply takes from it only what the cluster has no
+// record of, and thus never undoes a command.
+type Progress struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Always "default".
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The detection mode that a command has set for all customers: observe or mitigate.
+	Mode string `protobuf:"bytes,2,opt,name=mode,proto3" json:"mode,omitempty"`
+	// The customers and detectors for which a command has set a mode of their own.
+	LiveCustomers     []string             `protobuf:"bytes,3,rep,name=live_customers,json=liveCustomers,proto3" json:"live_customers,omitempty"`
+	ObservedCustomers []string             `protobuf:"bytes,4,rep,name=observed_customers,json=observedCustomers,proto3" json:"observed_customers,omitempty"`
+	LiveDetectors     []string             `protobuf:"bytes,5,rep,name=live_detectors,json=liveDetectors,proto3" json:"live_detectors,omitempty"`
+	ObservedDetectors []string             `protobuf:"bytes,6,rep,name=observed_detectors,json=observedDetectors,proto3" json:"observed_detectors,omitempty"`
+	LinkPlans         []*LinkPlan          `protobuf:"bytes,7,rep,name=link_plans,json=linkPlans,proto3" json:"link_plans,omitempty"`
+	LinkBlocks        []*LinkBlockProgress `protobuf:"bytes,8,rep,name=link_blocks,json=linkBlocks,proto3" json:"link_blocks,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *Progress) Reset() {
+	*x = Progress{}
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Progress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Progress) ProtoMessage() {}
+
+func (x *Progress) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Progress.ProtoReflect.Descriptor instead.
+func (*Progress) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Progress) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Progress) GetMode() string {
+	if x != nil {
+		return x.Mode
+	}
+	return ""
+}
+
+func (x *Progress) GetLiveCustomers() []string {
+	if x != nil {
+		return x.LiveCustomers
+	}
+	return nil
+}
+
+func (x *Progress) GetObservedCustomers() []string {
+	if x != nil {
+		return x.ObservedCustomers
+	}
+	return nil
+}
+
+func (x *Progress) GetLiveDetectors() []string {
+	if x != nil {
+		return x.LiveDetectors
+	}
+	return nil
+}
+
+func (x *Progress) GetObservedDetectors() []string {
+	if x != nil {
+		return x.ObservedDetectors
+	}
+	return nil
+}
+
+func (x *Progress) GetLinkPlans() []*LinkPlan {
+	if x != nil {
+		return x.LinkPlans
+	}
+	return nil
+}
+
+func (x *Progress) GetLinkBlocks() []*LinkBlockProgress {
+	if x != nil {
+		return x.LinkBlocks
+	}
+	return nil
+}
+
+// LinkBlockProgress holds the due date and the edge filter of a protected block of links.
+type LinkBlockProgress struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The day by which the block must be free of customer traffic, such as 2027-01-31.
+	Due string `protobuf:"bytes,2,opt,name=due,proto3" json:"due,omitempty"`
+	// The edge filter: counting or denying.
+	Filter string `protobuf:"bytes,3,opt,name=filter,proto3" json:"filter,omitempty"`
+	// The day on which the filter was recorded, and the prefixes that it covers.
+	FilterSince    string   `protobuf:"bytes,4,opt,name=filter_since,json=filterSince,proto3" json:"filter_since,omitempty"`
+	FilterPrefixes []string `protobuf:"bytes,5,rep,name=filter_prefixes,json=filterPrefixes,proto3" json:"filter_prefixes,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *LinkBlockProgress) Reset() {
+	*x = LinkBlockProgress{}
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LinkBlockProgress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LinkBlockProgress) ProtoMessage() {}
+
+func (x *LinkBlockProgress) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LinkBlockProgress.ProtoReflect.Descriptor instead.
+func (*LinkBlockProgress) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *LinkBlockProgress) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *LinkBlockProgress) GetDue() string {
+	if x != nil {
+		return x.Due
+	}
+	return ""
+}
+
+func (x *LinkBlockProgress) GetFilter() string {
+	if x != nil {
+		return x.Filter
+	}
+	return ""
+}
+
+func (x *LinkBlockProgress) GetFilterSince() string {
+	if x != nil {
+		return x.FilterSince
+	}
+	return ""
+}
+
+func (x *LinkBlockProgress) GetFilterPrefixes() []string {
+	if x != nil {
+		return x.FilterPrefixes
+	}
+	return nil
+}
 
 // Customer is an organisation that the operator serves, and the space that may be scrubbed for it.
 type Customer struct {
@@ -278,7 +480,7 @@ type Customer struct {
 
 func (x *Customer) Reset() {
 	*x = Customer{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[1]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -290,7 +492,7 @@ func (x *Customer) String() string {
 func (*Customer) ProtoMessage() {}
 
 func (x *Customer) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[1]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -303,7 +505,7 @@ func (x *Customer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Customer.ProtoReflect.Descriptor instead.
 func (*Customer) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{1}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Customer) GetId() string {
@@ -465,7 +667,7 @@ type Circuit struct {
 
 func (x *Circuit) Reset() {
 	*x = Circuit{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[2]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -477,7 +679,7 @@ func (x *Circuit) String() string {
 func (*Circuit) ProtoMessage() {}
 
 func (x *Circuit) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[2]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -490,7 +692,7 @@ func (x *Circuit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Circuit.ProtoReflect.Descriptor instead.
 func (*Circuit) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{2}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Circuit) GetName() string {
@@ -522,7 +724,7 @@ type Mail struct {
 
 func (x *Mail) Reset() {
 	*x = Mail{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[3]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -534,7 +736,7 @@ func (x *Mail) String() string {
 func (*Mail) ProtoMessage() {}
 
 func (x *Mail) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[3]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -547,7 +749,7 @@ func (x *Mail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mail.ProtoReflect.Descriptor instead.
 func (*Mail) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{3}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Mail) GetTo() []string {
@@ -587,7 +789,7 @@ type Service struct {
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[4]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -599,7 +801,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[4]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -612,7 +814,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{4}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Service) GetPrefixes() []string {
@@ -658,7 +860,7 @@ type Link struct {
 
 func (x *Link) Reset() {
 	*x = Link{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[5]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -670,7 +872,7 @@ func (x *Link) String() string {
 func (*Link) ProtoMessage() {}
 
 func (x *Link) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[5]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -683,7 +885,7 @@ func (x *Link) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Link.ProtoReflect.Descriptor instead.
 func (*Link) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{5}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Link) GetPrefix() string {
@@ -735,7 +937,7 @@ type ProtectedBlock struct {
 
 func (x *ProtectedBlock) Reset() {
 	*x = ProtectedBlock{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[6]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -747,7 +949,7 @@ func (x *ProtectedBlock) String() string {
 func (*ProtectedBlock) ProtoMessage() {}
 
 func (x *ProtectedBlock) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[6]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -760,7 +962,7 @@ func (x *ProtectedBlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProtectedBlock.ProtoReflect.Descriptor instead.
 func (*ProtectedBlock) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{6}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ProtectedBlock) GetName() string {
@@ -805,7 +1007,7 @@ type Network struct {
 
 func (x *Network) Reset() {
 	*x = Network{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[7]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -817,7 +1019,7 @@ func (x *Network) String() string {
 func (*Network) ProtoMessage() {}
 
 func (x *Network) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[7]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -830,7 +1032,7 @@ func (x *Network) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Network.ProtoReflect.Descriptor instead.
 func (*Network) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{7}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Network) GetName() string {
@@ -902,7 +1104,7 @@ type Router struct {
 
 func (x *Router) Reset() {
 	*x = Router{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[8]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -914,7 +1116,7 @@ func (x *Router) String() string {
 func (*Router) ProtoMessage() {}
 
 func (x *Router) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[8]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -927,7 +1129,7 @@ func (x *Router) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Router.ProtoReflect.Descriptor instead.
 func (*Router) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{8}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Router) GetName() string {
@@ -1155,7 +1357,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[9]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1167,7 +1369,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[9]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1180,7 +1382,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{9}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Policy) GetName() string {
@@ -1388,7 +1590,7 @@ type Aggregate struct {
 
 func (x *Aggregate) Reset() {
 	*x = Aggregate{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[10]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1400,7 +1602,7 @@ func (x *Aggregate) String() string {
 func (*Aggregate) ProtoMessage() {}
 
 func (x *Aggregate) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[10]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1413,7 +1615,7 @@ func (x *Aggregate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Aggregate.ProtoReflect.Descriptor instead.
 func (*Aggregate) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{10}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Aggregate) GetMinTargets() uint32 {
@@ -1460,7 +1662,7 @@ type Detector struct {
 
 func (x *Detector) Reset() {
 	*x = Detector{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[11]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1472,7 +1674,7 @@ func (x *Detector) String() string {
 func (*Detector) ProtoMessage() {}
 
 func (x *Detector) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[11]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1485,7 +1687,7 @@ func (x *Detector) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Detector.ProtoReflect.Descriptor instead.
 func (*Detector) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{11}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Detector) GetName() string {
@@ -1555,7 +1757,7 @@ type Upstream struct {
 
 func (x *Upstream) Reset() {
 	*x = Upstream{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[12]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1567,7 +1769,7 @@ func (x *Upstream) String() string {
 func (*Upstream) ProtoMessage() {}
 
 func (x *Upstream) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[12]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1580,7 +1782,7 @@ func (x *Upstream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Upstream.ProtoReflect.Descriptor instead.
 func (*Upstream) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{12}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Upstream) GetName() string {
@@ -1726,7 +1928,7 @@ type UpstreamRouter struct {
 
 func (x *UpstreamRouter) Reset() {
 	*x = UpstreamRouter{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[13]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1738,7 +1940,7 @@ func (x *UpstreamRouter) String() string {
 func (*UpstreamRouter) ProtoMessage() {}
 
 func (x *UpstreamRouter) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[13]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1751,7 +1953,7 @@ func (x *UpstreamRouter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpstreamRouter.ProtoReflect.Descriptor instead.
 func (*UpstreamRouter) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{13}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *UpstreamRouter) GetRouter() string {
@@ -1800,7 +2002,7 @@ type UpstreamClass struct {
 
 func (x *UpstreamClass) Reset() {
 	*x = UpstreamClass{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[14]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1812,7 +2014,7 @@ func (x *UpstreamClass) String() string {
 func (*UpstreamClass) ProtoMessage() {}
 
 func (x *UpstreamClass) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[14]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1825,7 +2027,7 @@ func (x *UpstreamClass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpstreamClass.ProtoReflect.Descriptor instead.
 func (*UpstreamClass) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{14}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *UpstreamClass) GetName() string {
@@ -1925,7 +2127,7 @@ type Safeguards struct {
 
 func (x *Safeguards) Reset() {
 	*x = Safeguards{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[15]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1937,7 +2139,7 @@ func (x *Safeguards) String() string {
 func (*Safeguards) ProtoMessage() {}
 
 func (x *Safeguards) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[15]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1950,7 +2152,7 @@ func (x *Safeguards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Safeguards.ProtoReflect.Descriptor instead.
 func (*Safeguards) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{15}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Safeguards) GetName() string {
@@ -2168,7 +2370,7 @@ type Scrubber struct {
 
 func (x *Scrubber) Reset() {
 	*x = Scrubber{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[16]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2180,7 +2382,7 @@ func (x *Scrubber) String() string {
 func (*Scrubber) ProtoMessage() {}
 
 func (x *Scrubber) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[16]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2193,7 +2395,7 @@ func (x *Scrubber) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrubber.ProtoReflect.Descriptor instead.
 func (*Scrubber) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{16}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Scrubber) GetName() string {
@@ -2257,7 +2459,7 @@ type ScrubberTarget struct {
 
 func (x *ScrubberTarget) Reset() {
 	*x = ScrubberTarget{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[17]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2269,7 +2471,7 @@ func (x *ScrubberTarget) String() string {
 func (*ScrubberTarget) ProtoMessage() {}
 
 func (x *ScrubberTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[17]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2282,7 +2484,7 @@ func (x *ScrubberTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubberTarget.ProtoReflect.Descriptor instead.
 func (*ScrubberTarget) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{17}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ScrubberTarget) GetRouteTarget() string {
@@ -2314,7 +2516,7 @@ type HealthCheck struct {
 
 func (x *HealthCheck) Reset() {
 	*x = HealthCheck{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[18]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2326,7 +2528,7 @@ func (x *HealthCheck) String() string {
 func (*HealthCheck) ProtoMessage() {}
 
 func (x *HealthCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[18]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2339,7 +2541,7 @@ func (x *HealthCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealthCheck.ProtoReflect.Descriptor instead.
 func (*HealthCheck) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{18}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *HealthCheck) GetUrl() string {
@@ -2374,7 +2576,7 @@ type Widths struct {
 
 func (x *Widths) Reset() {
 	*x = Widths{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[19]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2386,7 +2588,7 @@ func (x *Widths) String() string {
 func (*Widths) ProtoMessage() {}
 
 func (x *Widths) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[19]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2399,7 +2601,7 @@ func (x *Widths) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Widths.ProtoReflect.Descriptor instead.
 func (*Widths) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{19}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Widths) GetIpv4() uint32 {
@@ -2432,7 +2634,7 @@ type WidestByAction struct {
 
 func (x *WidestByAction) Reset() {
 	*x = WidestByAction{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[20]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2444,7 +2646,7 @@ func (x *WidestByAction) String() string {
 func (*WidestByAction) ProtoMessage() {}
 
 func (x *WidestByAction) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[20]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2457,7 +2659,7 @@ func (x *WidestByAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WidestByAction.ProtoReflect.Descriptor instead.
 func (*WidestByAction) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{20}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *WidestByAction) GetDiscard() *Widths {
@@ -2509,7 +2711,7 @@ type ConfidenceByAction struct {
 
 func (x *ConfidenceByAction) Reset() {
 	*x = ConfidenceByAction{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[21]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2521,7 +2723,7 @@ func (x *ConfidenceByAction) String() string {
 func (*ConfidenceByAction) ProtoMessage() {}
 
 func (x *ConfidenceByAction) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[21]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2534,7 +2736,7 @@ func (x *ConfidenceByAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfidenceByAction.ProtoReflect.Descriptor instead.
 func (*ConfidenceByAction) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{21}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ConfidenceByAction) GetDiscard() float64 {
@@ -2589,7 +2791,7 @@ type QuarantineThresholds struct {
 
 func (x *QuarantineThresholds) Reset() {
 	*x = QuarantineThresholds{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[22]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2601,7 +2803,7 @@ func (x *QuarantineThresholds) String() string {
 func (*QuarantineThresholds) ProtoMessage() {}
 
 func (x *QuarantineThresholds) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[22]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2614,7 +2816,7 @@ func (x *QuarantineThresholds) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuarantineThresholds.ProtoReflect.Descriptor instead.
 func (*QuarantineThresholds) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{22}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *QuarantineThresholds) GetWrongTargets() uint32 {
@@ -2657,7 +2859,7 @@ type DocumentRef struct {
 
 func (x *DocumentRef) Reset() {
 	*x = DocumentRef{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[23]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2669,7 +2871,7 @@ func (x *DocumentRef) String() string {
 func (*DocumentRef) ProtoMessage() {}
 
 func (x *DocumentRef) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[23]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2682,7 +2884,7 @@ func (x *DocumentRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DocumentRef.ProtoReflect.Descriptor instead.
 func (*DocumentRef) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{23}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *DocumentRef) GetKind() string {
@@ -2732,7 +2934,7 @@ type Plan struct {
 
 func (x *Plan) Reset() {
 	*x = Plan{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[24]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2744,7 +2946,7 @@ func (x *Plan) String() string {
 func (*Plan) ProtoMessage() {}
 
 func (x *Plan) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[24]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2757,7 +2959,7 @@ func (x *Plan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Plan.ProtoReflect.Descriptor instead.
 func (*Plan) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{24}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Plan) GetAdded() []*DocumentRef {
@@ -2893,7 +3095,7 @@ type Difference struct {
 
 func (x *Difference) Reset() {
 	*x = Difference{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[25]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2905,7 +3107,7 @@ func (x *Difference) String() string {
 func (*Difference) ProtoMessage() {}
 
 func (x *Difference) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[25]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2918,7 +3120,7 @@ func (x *Difference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Difference.ProtoReflect.Descriptor instead.
 func (*Difference) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{25}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Difference) GetDocument() *DocumentRef {
@@ -2962,7 +3164,7 @@ type PlanRequest struct {
 
 func (x *PlanRequest) Reset() {
 	*x = PlanRequest{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[26]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2974,7 +3176,7 @@ func (x *PlanRequest) String() string {
 func (*PlanRequest) ProtoMessage() {}
 
 func (x *PlanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[26]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2987,7 +3189,7 @@ func (x *PlanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRequest.ProtoReflect.Descriptor instead.
 func (*PlanRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{26}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *PlanRequest) GetDocuments() []*Document {
@@ -3029,7 +3231,7 @@ type PlanPartsRequest struct {
 
 func (x *PlanPartsRequest) Reset() {
 	*x = PlanPartsRequest{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[27]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3041,7 +3243,7 @@ func (x *PlanPartsRequest) String() string {
 func (*PlanPartsRequest) ProtoMessage() {}
 
 func (x *PlanPartsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[27]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3054,7 +3256,7 @@ func (x *PlanPartsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanPartsRequest.ProtoReflect.Descriptor instead.
 func (*PlanPartsRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{27}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *PlanPartsRequest) GetPart() *PlanRequest {
@@ -3073,7 +3275,7 @@ type PlanPartsResponse struct {
 
 func (x *PlanPartsResponse) Reset() {
 	*x = PlanPartsResponse{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[28]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3085,7 +3287,7 @@ func (x *PlanPartsResponse) String() string {
 func (*PlanPartsResponse) ProtoMessage() {}
 
 func (x *PlanPartsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[28]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3098,7 +3300,7 @@ func (x *PlanPartsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanPartsResponse.ProtoReflect.Descriptor instead.
 func (*PlanPartsResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{28}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *PlanPartsResponse) GetResponse() *PlanResponse {
@@ -3121,7 +3323,7 @@ type PlanResponse struct {
 
 func (x *PlanResponse) Reset() {
 	*x = PlanResponse{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[29]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3133,7 +3335,7 @@ func (x *PlanResponse) String() string {
 func (*PlanResponse) ProtoMessage() {}
 
 func (x *PlanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[29]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3146,7 +3348,7 @@ func (x *PlanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanResponse.ProtoReflect.Descriptor instead.
 func (*PlanResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{29}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *PlanResponse) GetVerdict() *Verdict {
@@ -3196,7 +3398,7 @@ type ApplyRequest struct {
 
 func (x *ApplyRequest) Reset() {
 	*x = ApplyRequest{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[30]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3208,7 +3410,7 @@ func (x *ApplyRequest) String() string {
 func (*ApplyRequest) ProtoMessage() {}
 
 func (x *ApplyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[30]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3221,7 +3423,7 @@ func (x *ApplyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyRequest.ProtoReflect.Descriptor instead.
 func (*ApplyRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{30}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ApplyRequest) GetRequestId() string {
@@ -3283,7 +3485,7 @@ type ApplyPartsRequest struct {
 
 func (x *ApplyPartsRequest) Reset() {
 	*x = ApplyPartsRequest{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[31]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3295,7 +3497,7 @@ func (x *ApplyPartsRequest) String() string {
 func (*ApplyPartsRequest) ProtoMessage() {}
 
 func (x *ApplyPartsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[31]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3308,7 +3510,7 @@ func (x *ApplyPartsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyPartsRequest.ProtoReflect.Descriptor instead.
 func (*ApplyPartsRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{31}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ApplyPartsRequest) GetPart() *ApplyRequest {
@@ -3327,7 +3529,7 @@ type ApplyPartsResponse struct {
 
 func (x *ApplyPartsResponse) Reset() {
 	*x = ApplyPartsResponse{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[32]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3339,7 +3541,7 @@ func (x *ApplyPartsResponse) String() string {
 func (*ApplyPartsResponse) ProtoMessage() {}
 
 func (x *ApplyPartsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[32]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3352,7 +3554,7 @@ func (x *ApplyPartsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyPartsResponse.ProtoReflect.Descriptor instead.
 func (*ApplyPartsResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{32}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ApplyPartsResponse) GetResponse() *ApplyResponse {
@@ -3376,7 +3578,7 @@ type ApplyResponse struct {
 
 func (x *ApplyResponse) Reset() {
 	*x = ApplyResponse{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[33]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3388,7 +3590,7 @@ func (x *ApplyResponse) String() string {
 func (*ApplyResponse) ProtoMessage() {}
 
 func (x *ApplyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[33]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3401,7 +3603,7 @@ func (x *ApplyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyResponse.ProtoReflect.Descriptor instead.
 func (*ApplyResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{33}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ApplyResponse) GetPlan() *Plan {
@@ -3441,7 +3643,7 @@ type GetDocumentRequest struct {
 
 func (x *GetDocumentRequest) Reset() {
 	*x = GetDocumentRequest{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[34]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3453,7 +3655,7 @@ func (x *GetDocumentRequest) String() string {
 func (*GetDocumentRequest) ProtoMessage() {}
 
 func (x *GetDocumentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[34]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3466,7 +3668,7 @@ func (x *GetDocumentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDocumentRequest.ProtoReflect.Descriptor instead.
 func (*GetDocumentRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{34}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *GetDocumentRequest) GetRef() *DocumentRef {
@@ -3486,7 +3688,7 @@ type GetDocumentResponse struct {
 
 func (x *GetDocumentResponse) Reset() {
 	*x = GetDocumentResponse{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[35]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3498,7 +3700,7 @@ func (x *GetDocumentResponse) String() string {
 func (*GetDocumentResponse) ProtoMessage() {}
 
 func (x *GetDocumentResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[35]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3511,7 +3713,7 @@ func (x *GetDocumentResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDocumentResponse.ProtoReflect.Descriptor instead.
 func (*GetDocumentResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{35}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *GetDocumentResponse) GetDocument() *Document {
@@ -3538,14 +3740,16 @@ type ListDocumentsRequest struct {
 	// The next_page_token of the answer before; empty: begin with the first document.
 	PageToken string `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// Only documents with all these words, ignoring case and accents. Customers are also found by contact, tag, interface, prefix or partial address.
-	Search        string `protobuf:"bytes,4,opt,name=search,proto3" json:"search,omitempty"`
+	Search string `protobuf:"bytes,4,opt,name=search,proto3" json:"search,omitempty"`
+	// End the list with a Progress document, if commands have recorded anything.
+	WithProgress  bool `protobuf:"varint,5,opt,name=with_progress,json=withProgress,proto3" json:"with_progress,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListDocumentsRequest) Reset() {
 	*x = ListDocumentsRequest{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[36]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3557,7 +3761,7 @@ func (x *ListDocumentsRequest) String() string {
 func (*ListDocumentsRequest) ProtoMessage() {}
 
 func (x *ListDocumentsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[36]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3570,7 +3774,7 @@ func (x *ListDocumentsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDocumentsRequest.ProtoReflect.Descriptor instead.
 func (*ListDocumentsRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{36}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ListDocumentsRequest) GetKind() string {
@@ -3601,6 +3805,13 @@ func (x *ListDocumentsRequest) GetSearch() string {
 	return ""
 }
 
+func (x *ListDocumentsRequest) GetWithProgress() bool {
+	if x != nil {
+		return x.WithProgress
+	}
+	return false
+}
+
 type ListDocumentsResponse struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Documents []*Document            `protobuf:"bytes,1,rep,name=documents,proto3" json:"documents,omitempty"`
@@ -3613,7 +3824,7 @@ type ListDocumentsResponse struct {
 
 func (x *ListDocumentsResponse) Reset() {
 	*x = ListDocumentsResponse{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[37]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3625,7 +3836,7 @@ func (x *ListDocumentsResponse) String() string {
 func (*ListDocumentsResponse) ProtoMessage() {}
 
 func (x *ListDocumentsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[37]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3638,7 +3849,7 @@ func (x *ListDocumentsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDocumentsResponse.ProtoReflect.Descriptor instead.
 func (*ListDocumentsResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{37}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ListDocumentsResponse) GetDocuments() []*Document {
@@ -3671,7 +3882,7 @@ type LookupRequest struct {
 
 func (x *LookupRequest) Reset() {
 	*x = LookupRequest{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[38]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3683,7 +3894,7 @@ func (x *LookupRequest) String() string {
 func (*LookupRequest) ProtoMessage() {}
 
 func (x *LookupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[38]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3696,7 +3907,7 @@ func (x *LookupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupRequest.ProtoReflect.Descriptor instead.
 func (*LookupRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{38}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *LookupRequest) GetAddress() string {
@@ -3728,7 +3939,7 @@ type LookupResponse struct {
 
 func (x *LookupResponse) Reset() {
 	*x = LookupResponse{}
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[39]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3740,7 +3951,7 @@ func (x *LookupResponse) String() string {
 func (*LookupResponse) ProtoMessage() {}
 
 func (x *LookupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_inventory_proto_msgTypes[39]
+	mi := &file_tidegate_v1_inventory_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3753,7 +3964,7 @@ func (x *LookupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupResponse.ProtoReflect.Descriptor instead.
 func (*LookupResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{39}
+	return file_tidegate_v1_inventory_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *LookupResponse) GetCustomer() string {
@@ -3830,7 +4041,7 @@ var File_tidegate_v1_inventory_proto protoreflect.FileDescriptor
 
 const file_tidegate_v1_inventory_proto_rawDesc = "" +
 	"\n" +
-	"\x1btidegate/v1/inventory.proto\x12\vtidegate.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1ctidegate/v1/mitigation.proto\"\xaf\x04\n" +
+	"\x1btidegate/v1/inventory.proto\x12\vtidegate.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x16tidegate/v1/link.proto\x1a\x1ctidegate/v1/mitigation.proto\"\xe4\x04\n" +
 	"\bDocument\x123\n" +
 	"\bcustomer\x18\x01 \x01(\v2\x15.tidegate.v1.CustomerH\x00R\bcustomer\x12F\n" +
 	"\x0fprotected_block\x18\x02 \x01(\v2\x1b.tidegate.v1.ProtectedBlockH\x00R\x0eprotectedBlock\x12-\n" +
@@ -3844,9 +4055,27 @@ const file_tidegate_v1_inventory_proto_rawDesc = "" +
 	"\bscrubber\x18\b \x01(\v2\x15.tidegate.v1.ScrubberH\x00R\bscrubber\x120\n" +
 	"\aprofile\x18\t \x01(\v2\x14.tidegate.v1.ProfileH\x00R\aprofile\x120\n" +
 	"\anetwork\x18\n" +
-	" \x01(\v2\x14.tidegate.v1.NetworkH\x00R\anetworkB\n" +
+	" \x01(\v2\x14.tidegate.v1.NetworkH\x00R\anetwork\x123\n" +
+	"\bprogress\x18\v \x01(\v2\x15.tidegate.v1.ProgressH\x00R\bprogressB\n" +
 	"\n" +
-	"\bdocument\"\xef\x05\n" +
+	"\bdocument\"\xd5\x02\n" +
+	"\bProgress\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04mode\x18\x02 \x01(\tR\x04mode\x12%\n" +
+	"\x0elive_customers\x18\x03 \x03(\tR\rliveCustomers\x12-\n" +
+	"\x12observed_customers\x18\x04 \x03(\tR\x11observedCustomers\x12%\n" +
+	"\x0elive_detectors\x18\x05 \x03(\tR\rliveDetectors\x12-\n" +
+	"\x12observed_detectors\x18\x06 \x03(\tR\x11observedDetectors\x124\n" +
+	"\n" +
+	"link_plans\x18\a \x03(\v2\x15.tidegate.v1.LinkPlanR\tlinkPlans\x12?\n" +
+	"\vlink_blocks\x18\b \x03(\v2\x1e.tidegate.v1.LinkBlockProgressR\n" +
+	"linkBlocks\"\x9d\x01\n" +
+	"\x11LinkBlockProgress\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
+	"\x03due\x18\x02 \x01(\tR\x03due\x12\x16\n" +
+	"\x06filter\x18\x03 \x01(\tR\x06filter\x12!\n" +
+	"\ffilter_since\x18\x04 \x01(\tR\vfilterSince\x12'\n" +
+	"\x0ffilter_prefixes\x18\x05 \x03(\tR\x0efilterPrefixes\"\xef\x05\n" +
 	"\bCustomer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +
@@ -4179,13 +4408,14 @@ const file_tidegate_v1_inventory_proto_rawDesc = "" +
 	"\x03ref\x18\x01 \x01(\v2\x18.tidegate.v1.DocumentRefR\x03ref\"s\n" +
 	"\x13GetDocumentResponse\x121\n" +
 	"\bdocument\x18\x01 \x01(\v2\x15.tidegate.v1.DocumentR\bdocument\x12)\n" +
-	"\x04read\x18\x02 \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\"~\n" +
+	"\x04read\x18\x02 \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\"\xa3\x01\n" +
 	"\x14ListDocumentsRequest\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x03 \x01(\tR\tpageToken\x12\x16\n" +
-	"\x06search\x18\x04 \x01(\tR\x06search\"\x9f\x01\n" +
+	"\x06search\x18\x04 \x01(\tR\x06search\x12#\n" +
+	"\rwith_progress\x18\x05 \x01(\bR\fwithProgress\"\x9f\x01\n" +
 	"\x15ListDocumentsResponse\x123\n" +
 	"\tdocuments\x18\x01 \x03(\v2\x15.tidegate.v1.DocumentR\tdocuments\x12)\n" +
 	"\x04read\x18\x02 \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\x12&\n" +
@@ -4227,155 +4457,161 @@ func file_tidegate_v1_inventory_proto_rawDescGZIP() []byte {
 	return file_tidegate_v1_inventory_proto_rawDescData
 }
 
-var file_tidegate_v1_inventory_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
+var file_tidegate_v1_inventory_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
 var file_tidegate_v1_inventory_proto_goTypes = []any{
 	(*Document)(nil),              // 0: tidegate.v1.Document
-	(*Customer)(nil),              // 1: tidegate.v1.Customer
-	(*Circuit)(nil),               // 2: tidegate.v1.Circuit
-	(*Mail)(nil),                  // 3: tidegate.v1.Mail
-	(*Service)(nil),               // 4: tidegate.v1.Service
-	(*Link)(nil),                  // 5: tidegate.v1.Link
-	(*ProtectedBlock)(nil),        // 6: tidegate.v1.ProtectedBlock
-	(*Network)(nil),               // 7: tidegate.v1.Network
-	(*Router)(nil),                // 8: tidegate.v1.Router
-	(*Policy)(nil),                // 9: tidegate.v1.Policy
-	(*Aggregate)(nil),             // 10: tidegate.v1.Aggregate
-	(*Detector)(nil),              // 11: tidegate.v1.Detector
-	(*Upstream)(nil),              // 12: tidegate.v1.Upstream
-	(*UpstreamRouter)(nil),        // 13: tidegate.v1.UpstreamRouter
-	(*UpstreamClass)(nil),         // 14: tidegate.v1.UpstreamClass
-	(*Safeguards)(nil),            // 15: tidegate.v1.Safeguards
-	(*Scrubber)(nil),              // 16: tidegate.v1.Scrubber
-	(*ScrubberTarget)(nil),        // 17: tidegate.v1.ScrubberTarget
-	(*HealthCheck)(nil),           // 18: tidegate.v1.HealthCheck
-	(*Widths)(nil),                // 19: tidegate.v1.Widths
-	(*WidestByAction)(nil),        // 20: tidegate.v1.WidestByAction
-	(*ConfidenceByAction)(nil),    // 21: tidegate.v1.ConfidenceByAction
-	(*QuarantineThresholds)(nil),  // 22: tidegate.v1.QuarantineThresholds
-	(*DocumentRef)(nil),           // 23: tidegate.v1.DocumentRef
-	(*Plan)(nil),                  // 24: tidegate.v1.Plan
-	(*Difference)(nil),            // 25: tidegate.v1.Difference
-	(*PlanRequest)(nil),           // 26: tidegate.v1.PlanRequest
-	(*PlanPartsRequest)(nil),      // 27: tidegate.v1.PlanPartsRequest
-	(*PlanPartsResponse)(nil),     // 28: tidegate.v1.PlanPartsResponse
-	(*PlanResponse)(nil),          // 29: tidegate.v1.PlanResponse
-	(*ApplyRequest)(nil),          // 30: tidegate.v1.ApplyRequest
-	(*ApplyPartsRequest)(nil),     // 31: tidegate.v1.ApplyPartsRequest
-	(*ApplyPartsResponse)(nil),    // 32: tidegate.v1.ApplyPartsResponse
-	(*ApplyResponse)(nil),         // 33: tidegate.v1.ApplyResponse
-	(*GetDocumentRequest)(nil),    // 34: tidegate.v1.GetDocumentRequest
-	(*GetDocumentResponse)(nil),   // 35: tidegate.v1.GetDocumentResponse
-	(*ListDocumentsRequest)(nil),  // 36: tidegate.v1.ListDocumentsRequest
-	(*ListDocumentsResponse)(nil), // 37: tidegate.v1.ListDocumentsResponse
-	(*LookupRequest)(nil),         // 38: tidegate.v1.LookupRequest
-	(*LookupResponse)(nil),        // 39: tidegate.v1.LookupResponse
-	(*Profile)(nil),               // 40: tidegate.v1.Profile
-	(*DetectionSettings)(nil),     // 41: tidegate.v1.DetectionSettings
-	(*CustomerPort)(nil),          // 42: tidegate.v1.CustomerPort
-	(*durationpb.Duration)(nil),   // 43: google.protobuf.Duration
-	(*Action)(nil),                // 44: tidegate.v1.Action
-	(*Step)(nil),                  // 45: tidegate.v1.Step
-	(*Verdict)(nil),               // 46: tidegate.v1.Verdict
-	(*ReadInfo)(nil),              // 47: tidegate.v1.ReadInfo
-	(*Carrier)(nil),               // 48: tidegate.v1.Carrier
-	(*WriteInfo)(nil),             // 49: tidegate.v1.WriteInfo
-	(*Exemption)(nil),             // 50: tidegate.v1.Exemption
+	(*Progress)(nil),              // 1: tidegate.v1.Progress
+	(*LinkBlockProgress)(nil),     // 2: tidegate.v1.LinkBlockProgress
+	(*Customer)(nil),              // 3: tidegate.v1.Customer
+	(*Circuit)(nil),               // 4: tidegate.v1.Circuit
+	(*Mail)(nil),                  // 5: tidegate.v1.Mail
+	(*Service)(nil),               // 6: tidegate.v1.Service
+	(*Link)(nil),                  // 7: tidegate.v1.Link
+	(*ProtectedBlock)(nil),        // 8: tidegate.v1.ProtectedBlock
+	(*Network)(nil),               // 9: tidegate.v1.Network
+	(*Router)(nil),                // 10: tidegate.v1.Router
+	(*Policy)(nil),                // 11: tidegate.v1.Policy
+	(*Aggregate)(nil),             // 12: tidegate.v1.Aggregate
+	(*Detector)(nil),              // 13: tidegate.v1.Detector
+	(*Upstream)(nil),              // 14: tidegate.v1.Upstream
+	(*UpstreamRouter)(nil),        // 15: tidegate.v1.UpstreamRouter
+	(*UpstreamClass)(nil),         // 16: tidegate.v1.UpstreamClass
+	(*Safeguards)(nil),            // 17: tidegate.v1.Safeguards
+	(*Scrubber)(nil),              // 18: tidegate.v1.Scrubber
+	(*ScrubberTarget)(nil),        // 19: tidegate.v1.ScrubberTarget
+	(*HealthCheck)(nil),           // 20: tidegate.v1.HealthCheck
+	(*Widths)(nil),                // 21: tidegate.v1.Widths
+	(*WidestByAction)(nil),        // 22: tidegate.v1.WidestByAction
+	(*ConfidenceByAction)(nil),    // 23: tidegate.v1.ConfidenceByAction
+	(*QuarantineThresholds)(nil),  // 24: tidegate.v1.QuarantineThresholds
+	(*DocumentRef)(nil),           // 25: tidegate.v1.DocumentRef
+	(*Plan)(nil),                  // 26: tidegate.v1.Plan
+	(*Difference)(nil),            // 27: tidegate.v1.Difference
+	(*PlanRequest)(nil),           // 28: tidegate.v1.PlanRequest
+	(*PlanPartsRequest)(nil),      // 29: tidegate.v1.PlanPartsRequest
+	(*PlanPartsResponse)(nil),     // 30: tidegate.v1.PlanPartsResponse
+	(*PlanResponse)(nil),          // 31: tidegate.v1.PlanResponse
+	(*ApplyRequest)(nil),          // 32: tidegate.v1.ApplyRequest
+	(*ApplyPartsRequest)(nil),     // 33: tidegate.v1.ApplyPartsRequest
+	(*ApplyPartsResponse)(nil),    // 34: tidegate.v1.ApplyPartsResponse
+	(*ApplyResponse)(nil),         // 35: tidegate.v1.ApplyResponse
+	(*GetDocumentRequest)(nil),    // 36: tidegate.v1.GetDocumentRequest
+	(*GetDocumentResponse)(nil),   // 37: tidegate.v1.GetDocumentResponse
+	(*ListDocumentsRequest)(nil),  // 38: tidegate.v1.ListDocumentsRequest
+	(*ListDocumentsResponse)(nil), // 39: tidegate.v1.ListDocumentsResponse
+	(*LookupRequest)(nil),         // 40: tidegate.v1.LookupRequest
+	(*LookupResponse)(nil),        // 41: tidegate.v1.LookupResponse
+	(*Profile)(nil),               // 42: tidegate.v1.Profile
+	(*LinkPlan)(nil),              // 43: tidegate.v1.LinkPlan
+	(*DetectionSettings)(nil),     // 44: tidegate.v1.DetectionSettings
+	(*CustomerPort)(nil),          // 45: tidegate.v1.CustomerPort
+	(*durationpb.Duration)(nil),   // 46: google.protobuf.Duration
+	(*Action)(nil),                // 47: tidegate.v1.Action
+	(*Step)(nil),                  // 48: tidegate.v1.Step
+	(*Verdict)(nil),               // 49: tidegate.v1.Verdict
+	(*ReadInfo)(nil),              // 50: tidegate.v1.ReadInfo
+	(*Carrier)(nil),               // 51: tidegate.v1.Carrier
+	(*WriteInfo)(nil),             // 52: tidegate.v1.WriteInfo
+	(*Exemption)(nil),             // 53: tidegate.v1.Exemption
 }
 var file_tidegate_v1_inventory_proto_depIdxs = []int32{
-	1,  // 0: tidegate.v1.Document.customer:type_name -> tidegate.v1.Customer
-	6,  // 1: tidegate.v1.Document.protected_block:type_name -> tidegate.v1.ProtectedBlock
-	8,  // 2: tidegate.v1.Document.router:type_name -> tidegate.v1.Router
-	9,  // 3: tidegate.v1.Document.policy:type_name -> tidegate.v1.Policy
-	15, // 4: tidegate.v1.Document.safeguards:type_name -> tidegate.v1.Safeguards
-	11, // 5: tidegate.v1.Document.detector:type_name -> tidegate.v1.Detector
-	12, // 6: tidegate.v1.Document.upstream:type_name -> tidegate.v1.Upstream
-	16, // 7: tidegate.v1.Document.scrubber:type_name -> tidegate.v1.Scrubber
-	40, // 8: tidegate.v1.Document.profile:type_name -> tidegate.v1.Profile
-	7,  // 9: tidegate.v1.Document.network:type_name -> tidegate.v1.Network
-	5,  // 10: tidegate.v1.Customer.links:type_name -> tidegate.v1.Link
-	4,  // 11: tidegate.v1.Customer.services:type_name -> tidegate.v1.Service
-	3,  // 12: tidegate.v1.Customer.mail:type_name -> tidegate.v1.Mail
-	2,  // 13: tidegate.v1.Customer.circuit:type_name -> tidegate.v1.Circuit
-	41, // 14: tidegate.v1.Customer.detection:type_name -> tidegate.v1.DetectionSettings
-	42, // 15: tidegate.v1.Customer.ports:type_name -> tidegate.v1.CustomerPort
-	43, // 16: tidegate.v1.Router.hold_time:type_name -> google.protobuf.Duration
-	44, // 17: tidegate.v1.Policy.action:type_name -> tidegate.v1.Action
-	43, // 18: tidegate.v1.Policy.lifetime:type_name -> google.protobuf.Duration
-	45, // 19: tidegate.v1.Policy.ladder:type_name -> tidegate.v1.Step
-	43, // 20: tidegate.v1.Policy.quiet:type_name -> google.protobuf.Duration
-	10, // 21: tidegate.v1.Policy.aggregate:type_name -> tidegate.v1.Aggregate
-	41, // 22: tidegate.v1.Detector.detection:type_name -> tidegate.v1.DetectionSettings
-	13, // 23: tidegate.v1.Upstream.routers:type_name -> tidegate.v1.UpstreamRouter
-	14, // 24: tidegate.v1.Upstream.classes:type_name -> tidegate.v1.UpstreamClass
-	43, // 25: tidegate.v1.Safeguards.default_lifetime:type_name -> google.protobuf.Duration
-	43, // 26: tidegate.v1.Safeguards.max_lifetime:type_name -> google.protobuf.Duration
-	43, // 27: tidegate.v1.Safeguards.max_operator_lifetime:type_name -> google.protobuf.Duration
-	43, // 28: tidegate.v1.Safeguards.approval_timeout:type_name -> google.protobuf.Duration
-	43, // 29: tidegate.v1.Safeguards.break_glass_lifetime:type_name -> google.protobuf.Duration
-	43, // 30: tidegate.v1.Safeguards.canary_time:type_name -> google.protobuf.Duration
-	20, // 31: tidegate.v1.Safeguards.widest:type_name -> tidegate.v1.WidestByAction
-	21, // 32: tidegate.v1.Safeguards.min_confidence:type_name -> tidegate.v1.ConfidenceByAction
-	22, // 33: tidegate.v1.Safeguards.quarantine:type_name -> tidegate.v1.QuarantineThresholds
-	17, // 34: tidegate.v1.Scrubber.ipv4:type_name -> tidegate.v1.ScrubberTarget
-	17, // 35: tidegate.v1.Scrubber.ipv6:type_name -> tidegate.v1.ScrubberTarget
-	18, // 36: tidegate.v1.Scrubber.health_check:type_name -> tidegate.v1.HealthCheck
-	43, // 37: tidegate.v1.HealthCheck.interval:type_name -> google.protobuf.Duration
-	43, // 38: tidegate.v1.HealthCheck.hold_down:type_name -> google.protobuf.Duration
-	19, // 39: tidegate.v1.WidestByAction.discard:type_name -> tidegate.v1.Widths
-	19, // 40: tidegate.v1.WidestByAction.rate:type_name -> tidegate.v1.Widths
-	19, // 41: tidegate.v1.WidestByAction.redirect:type_name -> tidegate.v1.Widths
-	19, // 42: tidegate.v1.WidestByAction.rtbh:type_name -> tidegate.v1.Widths
-	19, // 43: tidegate.v1.WidestByAction.mark:type_name -> tidegate.v1.Widths
-	43, // 44: tidegate.v1.QuarantineThresholds.duration:type_name -> google.protobuf.Duration
-	23, // 45: tidegate.v1.Plan.added:type_name -> tidegate.v1.DocumentRef
-	23, // 46: tidegate.v1.Plan.changed:type_name -> tidegate.v1.DocumentRef
-	23, // 47: tidegate.v1.Plan.removed:type_name -> tidegate.v1.DocumentRef
-	25, // 48: tidegate.v1.Plan.differences:type_name -> tidegate.v1.Difference
-	23, // 49: tidegate.v1.Difference.document:type_name -> tidegate.v1.DocumentRef
-	0,  // 50: tidegate.v1.PlanRequest.documents:type_name -> tidegate.v1.Document
-	23, // 51: tidegate.v1.PlanRequest.deletes:type_name -> tidegate.v1.DocumentRef
-	26, // 52: tidegate.v1.PlanPartsRequest.part:type_name -> tidegate.v1.PlanRequest
-	29, // 53: tidegate.v1.PlanPartsResponse.response:type_name -> tidegate.v1.PlanResponse
-	46, // 54: tidegate.v1.PlanResponse.verdict:type_name -> tidegate.v1.Verdict
-	24, // 55: tidegate.v1.PlanResponse.plan:type_name -> tidegate.v1.Plan
-	47, // 56: tidegate.v1.PlanResponse.read:type_name -> tidegate.v1.ReadInfo
-	48, // 57: tidegate.v1.PlanResponse.still_carried:type_name -> tidegate.v1.Carrier
-	0,  // 58: tidegate.v1.ApplyRequest.documents:type_name -> tidegate.v1.Document
-	23, // 59: tidegate.v1.ApplyRequest.deletes:type_name -> tidegate.v1.DocumentRef
-	30, // 60: tidegate.v1.ApplyPartsRequest.part:type_name -> tidegate.v1.ApplyRequest
-	33, // 61: tidegate.v1.ApplyPartsResponse.response:type_name -> tidegate.v1.ApplyResponse
-	24, // 62: tidegate.v1.ApplyResponse.plan:type_name -> tidegate.v1.Plan
-	49, // 63: tidegate.v1.ApplyResponse.write:type_name -> tidegate.v1.WriteInfo
-	46, // 64: tidegate.v1.ApplyResponse.verdict:type_name -> tidegate.v1.Verdict
-	48, // 65: tidegate.v1.ApplyResponse.still_carried:type_name -> tidegate.v1.Carrier
-	23, // 66: tidegate.v1.GetDocumentRequest.ref:type_name -> tidegate.v1.DocumentRef
-	0,  // 67: tidegate.v1.GetDocumentResponse.document:type_name -> tidegate.v1.Document
-	47, // 68: tidegate.v1.GetDocumentResponse.read:type_name -> tidegate.v1.ReadInfo
-	0,  // 69: tidegate.v1.ListDocumentsResponse.documents:type_name -> tidegate.v1.Document
-	47, // 70: tidegate.v1.ListDocumentsResponse.read:type_name -> tidegate.v1.ReadInfo
-	50, // 71: tidegate.v1.LookupResponse.protection:type_name -> tidegate.v1.Exemption
-	5,  // 72: tidegate.v1.LookupResponse.link:type_name -> tidegate.v1.Link
-	47, // 73: tidegate.v1.LookupResponse.read:type_name -> tidegate.v1.ReadInfo
-	48, // 74: tidegate.v1.LookupResponse.still_carried:type_name -> tidegate.v1.Carrier
-	26, // 75: tidegate.v1.InventoryService.Plan:input_type -> tidegate.v1.PlanRequest
-	30, // 76: tidegate.v1.InventoryService.Apply:input_type -> tidegate.v1.ApplyRequest
-	27, // 77: tidegate.v1.InventoryService.PlanParts:input_type -> tidegate.v1.PlanPartsRequest
-	31, // 78: tidegate.v1.InventoryService.ApplyParts:input_type -> tidegate.v1.ApplyPartsRequest
-	34, // 79: tidegate.v1.InventoryService.GetDocument:input_type -> tidegate.v1.GetDocumentRequest
-	36, // 80: tidegate.v1.InventoryService.ListDocuments:input_type -> tidegate.v1.ListDocumentsRequest
-	38, // 81: tidegate.v1.InventoryService.Lookup:input_type -> tidegate.v1.LookupRequest
-	29, // 82: tidegate.v1.InventoryService.Plan:output_type -> tidegate.v1.PlanResponse
-	33, // 83: tidegate.v1.InventoryService.Apply:output_type -> tidegate.v1.ApplyResponse
-	28, // 84: tidegate.v1.InventoryService.PlanParts:output_type -> tidegate.v1.PlanPartsResponse
-	32, // 85: tidegate.v1.InventoryService.ApplyParts:output_type -> tidegate.v1.ApplyPartsResponse
-	35, // 86: tidegate.v1.InventoryService.GetDocument:output_type -> tidegate.v1.GetDocumentResponse
-	37, // 87: tidegate.v1.InventoryService.ListDocuments:output_type -> tidegate.v1.ListDocumentsResponse
-	39, // 88: tidegate.v1.InventoryService.Lookup:output_type -> tidegate.v1.LookupResponse
-	82, // [82:89] is the sub-list for method output_type
-	75, // [75:82] is the sub-list for method input_type
-	75, // [75:75] is the sub-list for extension type_name
-	75, // [75:75] is the sub-list for extension extendee
-	0,  // [0:75] is the sub-list for field type_name
+	3,  // 0: tidegate.v1.Document.customer:type_name -> tidegate.v1.Customer
+	8,  // 1: tidegate.v1.Document.protected_block:type_name -> tidegate.v1.ProtectedBlock
+	10, // 2: tidegate.v1.Document.router:type_name -> tidegate.v1.Router
+	11, // 3: tidegate.v1.Document.policy:type_name -> tidegate.v1.Policy
+	17, // 4: tidegate.v1.Document.safeguards:type_name -> tidegate.v1.Safeguards
+	13, // 5: tidegate.v1.Document.detector:type_name -> tidegate.v1.Detector
+	14, // 6: tidegate.v1.Document.upstream:type_name -> tidegate.v1.Upstream
+	18, // 7: tidegate.v1.Document.scrubber:type_name -> tidegate.v1.Scrubber
+	42, // 8: tidegate.v1.Document.profile:type_name -> tidegate.v1.Profile
+	9,  // 9: tidegate.v1.Document.network:type_name -> tidegate.v1.Network
+	1,  // 10: tidegate.v1.Document.progress:type_name -> tidegate.v1.Progress
+	43, // 11: tidegate.v1.Progress.link_plans:type_name -> tidegate.v1.LinkPlan
+	2,  // 12: tidegate.v1.Progress.link_blocks:type_name -> tidegate.v1.LinkBlockProgress
+	7,  // 13: tidegate.v1.Customer.links:type_name -> tidegate.v1.Link
+	6,  // 14: tidegate.v1.Customer.services:type_name -> tidegate.v1.Service
+	5,  // 15: tidegate.v1.Customer.mail:type_name -> tidegate.v1.Mail
+	4,  // 16: tidegate.v1.Customer.circuit:type_name -> tidegate.v1.Circuit
+	44, // 17: tidegate.v1.Customer.detection:type_name -> tidegate.v1.DetectionSettings
+	45, // 18: tidegate.v1.Customer.ports:type_name -> tidegate.v1.CustomerPort
+	46, // 19: tidegate.v1.Router.hold_time:type_name -> google.protobuf.Duration
+	47, // 20: tidegate.v1.Policy.action:type_name -> tidegate.v1.Action
+	46, // 21: tidegate.v1.Policy.lifetime:type_name -> google.protobuf.Duration
+	48, // 22: tidegate.v1.Policy.ladder:type_name -> tidegate.v1.Step
+	46, // 23: tidegate.v1.Policy.quiet:type_name -> google.protobuf.Duration
+	12, // 24: tidegate.v1.Policy.aggregate:type_name -> tidegate.v1.Aggregate
+	44, // 25: tidegate.v1.Detector.detection:type_name -> tidegate.v1.DetectionSettings
+	15, // 26: tidegate.v1.Upstream.routers:type_name -> tidegate.v1.UpstreamRouter
+	16, // 27: tidegate.v1.Upstream.classes:type_name -> tidegate.v1.UpstreamClass
+	46, // 28: tidegate.v1.Safeguards.default_lifetime:type_name -> google.protobuf.Duration
+	46, // 29: tidegate.v1.Safeguards.max_lifetime:type_name -> google.protobuf.Duration
+	46, // 30: tidegate.v1.Safeguards.max_operator_lifetime:type_name -> google.protobuf.Duration
+	46, // 31: tidegate.v1.Safeguards.approval_timeout:type_name -> google.protobuf.Duration
+	46, // 32: tidegate.v1.Safeguards.break_glass_lifetime:type_name -> google.protobuf.Duration
+	46, // 33: tidegate.v1.Safeguards.canary_time:type_name -> google.protobuf.Duration
+	22, // 34: tidegate.v1.Safeguards.widest:type_name -> tidegate.v1.WidestByAction
+	23, // 35: tidegate.v1.Safeguards.min_confidence:type_name -> tidegate.v1.ConfidenceByAction
+	24, // 36: tidegate.v1.Safeguards.quarantine:type_name -> tidegate.v1.QuarantineThresholds
+	19, // 37: tidegate.v1.Scrubber.ipv4:type_name -> tidegate.v1.ScrubberTarget
+	19, // 38: tidegate.v1.Scrubber.ipv6:type_name -> tidegate.v1.ScrubberTarget
+	20, // 39: tidegate.v1.Scrubber.health_check:type_name -> tidegate.v1.HealthCheck
+	46, // 40: tidegate.v1.HealthCheck.interval:type_name -> google.protobuf.Duration
+	46, // 41: tidegate.v1.HealthCheck.hold_down:type_name -> google.protobuf.Duration
+	21, // 42: tidegate.v1.WidestByAction.discard:type_name -> tidegate.v1.Widths
+	21, // 43: tidegate.v1.WidestByAction.rate:type_name -> tidegate.v1.Widths
+	21, // 44: tidegate.v1.WidestByAction.redirect:type_name -> tidegate.v1.Widths
+	21, // 45: tidegate.v1.WidestByAction.rtbh:type_name -> tidegate.v1.Widths
+	21, // 46: tidegate.v1.WidestByAction.mark:type_name -> tidegate.v1.Widths
+	46, // 47: tidegate.v1.QuarantineThresholds.duration:type_name -> google.protobuf.Duration
+	25, // 48: tidegate.v1.Plan.added:type_name -> tidegate.v1.DocumentRef
+	25, // 49: tidegate.v1.Plan.changed:type_name -> tidegate.v1.DocumentRef
+	25, // 50: tidegate.v1.Plan.removed:type_name -> tidegate.v1.DocumentRef
+	27, // 51: tidegate.v1.Plan.differences:type_name -> tidegate.v1.Difference
+	25, // 52: tidegate.v1.Difference.document:type_name -> tidegate.v1.DocumentRef
+	0,  // 53: tidegate.v1.PlanRequest.documents:type_name -> tidegate.v1.Document
+	25, // 54: tidegate.v1.PlanRequest.deletes:type_name -> tidegate.v1.DocumentRef
+	28, // 55: tidegate.v1.PlanPartsRequest.part:type_name -> tidegate.v1.PlanRequest
+	31, // 56: tidegate.v1.PlanPartsResponse.response:type_name -> tidegate.v1.PlanResponse
+	49, // 57: tidegate.v1.PlanResponse.verdict:type_name -> tidegate.v1.Verdict
+	26, // 58: tidegate.v1.PlanResponse.plan:type_name -> tidegate.v1.Plan
+	50, // 59: tidegate.v1.PlanResponse.read:type_name -> tidegate.v1.ReadInfo
+	51, // 60: tidegate.v1.PlanResponse.still_carried:type_name -> tidegate.v1.Carrier
+	0,  // 61: tidegate.v1.ApplyRequest.documents:type_name -> tidegate.v1.Document
+	25, // 62: tidegate.v1.ApplyRequest.deletes:type_name -> tidegate.v1.DocumentRef
+	32, // 63: tidegate.v1.ApplyPartsRequest.part:type_name -> tidegate.v1.ApplyRequest
+	35, // 64: tidegate.v1.ApplyPartsResponse.response:type_name -> tidegate.v1.ApplyResponse
+	26, // 65: tidegate.v1.ApplyResponse.plan:type_name -> tidegate.v1.Plan
+	52, // 66: tidegate.v1.ApplyResponse.write:type_name -> tidegate.v1.WriteInfo
+	49, // 67: tidegate.v1.ApplyResponse.verdict:type_name -> tidegate.v1.Verdict
+	51, // 68: tidegate.v1.ApplyResponse.still_carried:type_name -> tidegate.v1.Carrier
+	25, // 69: tidegate.v1.GetDocumentRequest.ref:type_name -> tidegate.v1.DocumentRef
+	0,  // 70: tidegate.v1.GetDocumentResponse.document:type_name -> tidegate.v1.Document
+	50, // 71: tidegate.v1.GetDocumentResponse.read:type_name -> tidegate.v1.ReadInfo
+	0,  // 72: tidegate.v1.ListDocumentsResponse.documents:type_name -> tidegate.v1.Document
+	50, // 73: tidegate.v1.ListDocumentsResponse.read:type_name -> tidegate.v1.ReadInfo
+	53, // 74: tidegate.v1.LookupResponse.protection:type_name -> tidegate.v1.Exemption
+	7,  // 75: tidegate.v1.LookupResponse.link:type_name -> tidegate.v1.Link
+	50, // 76: tidegate.v1.LookupResponse.read:type_name -> tidegate.v1.ReadInfo
+	51, // 77: tidegate.v1.LookupResponse.still_carried:type_name -> tidegate.v1.Carrier
+	28, // 78: tidegate.v1.InventoryService.Plan:input_type -> tidegate.v1.PlanRequest
+	32, // 79: tidegate.v1.InventoryService.Apply:input_type -> tidegate.v1.ApplyRequest
+	29, // 80: tidegate.v1.InventoryService.PlanParts:input_type -> tidegate.v1.PlanPartsRequest
+	33, // 81: tidegate.v1.InventoryService.ApplyParts:input_type -> tidegate.v1.ApplyPartsRequest
+	36, // 82: tidegate.v1.InventoryService.GetDocument:input_type -> tidegate.v1.GetDocumentRequest
+	38, // 83: tidegate.v1.InventoryService.ListDocuments:input_type -> tidegate.v1.ListDocumentsRequest
+	40, // 84: tidegate.v1.InventoryService.Lookup:input_type -> tidegate.v1.LookupRequest
+	31, // 85: tidegate.v1.InventoryService.Plan:output_type -> tidegate.v1.PlanResponse
+	35, // 86: tidegate.v1.InventoryService.Apply:output_type -> tidegate.v1.ApplyResponse
+	30, // 87: tidegate.v1.InventoryService.PlanParts:output_type -> tidegate.v1.PlanPartsResponse
+	34, // 88: tidegate.v1.InventoryService.ApplyParts:output_type -> tidegate.v1.ApplyPartsResponse
+	37, // 89: tidegate.v1.InventoryService.GetDocument:output_type -> tidegate.v1.GetDocumentResponse
+	39, // 90: tidegate.v1.InventoryService.ListDocuments:output_type -> tidegate.v1.ListDocumentsResponse
+	41, // 91: tidegate.v1.InventoryService.Lookup:output_type -> tidegate.v1.LookupResponse
+	85, // [85:92] is the sub-list for method output_type
+	78, // [78:85] is the sub-list for method input_type
+	78, // [78:78] is the sub-list for extension type_name
+	78, // [78:78] is the sub-list for extension extendee
+	0,  // [0:78] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_inventory_proto_init() }
@@ -4383,6 +4619,7 @@ func file_tidegate_v1_inventory_proto_init() {
 	if File_tidegate_v1_inventory_proto != nil {
 		return
 	}
+	file_tidegate_v1_link_proto_init()
 	file_tidegate_v1_mitigation_proto_init()
 	file_tidegate_v1_inventory_proto_msgTypes[0].OneofWrappers = []any{
 		(*Document_Customer)(nil),
@@ -4395,18 +4632,19 @@ func file_tidegate_v1_inventory_proto_init() {
 		(*Document_Scrubber)(nil),
 		(*Document_Profile)(nil),
 		(*Document_Network)(nil),
+		(*Document_Progress)(nil),
 	}
-	file_tidegate_v1_inventory_proto_msgTypes[10].OneofWrappers = []any{}
-	file_tidegate_v1_inventory_proto_msgTypes[11].OneofWrappers = []any{}
-	file_tidegate_v1_inventory_proto_msgTypes[15].OneofWrappers = []any{}
-	file_tidegate_v1_inventory_proto_msgTypes[22].OneofWrappers = []any{}
+	file_tidegate_v1_inventory_proto_msgTypes[12].OneofWrappers = []any{}
+	file_tidegate_v1_inventory_proto_msgTypes[13].OneofWrappers = []any{}
+	file_tidegate_v1_inventory_proto_msgTypes[17].OneofWrappers = []any{}
+	file_tidegate_v1_inventory_proto_msgTypes[24].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidegate_v1_inventory_proto_rawDesc), len(file_tidegate_v1_inventory_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   40,
+			NumMessages:   42,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -18,6 +18,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/decision"
 	"github.com/tidegate/tidegate/policy/decide/internal/lifecycle"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/links"
 	"github.com/tidegate/tidegate/policy/reason"
 	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
@@ -337,6 +338,11 @@ type Request struct {
 	BreakGlass bool
 	// Deletes lists documents to remove. It cannot be combined with Prune.
 	Deletes []inventory.DocumentRef `level:"3"`
+	// Modes, LinkPlans and LinkBlocks hold the content of a Progress document, which package admin
+	// evaluates.
+	Modes      []policy.PutDetectionMode `level:"9"`
+	LinkPlans  []links.Plan              `level:"9"`
+	LinkBlocks []links.Block             `level:"9"`
 
 	validated *ValidatedApply // cache set by Validated
 }
