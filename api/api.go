@@ -238,6 +238,11 @@ type Deps struct {
 	Letters *mail.Texts
 	// TestAlert sends a test alert to this node's alert receivers. It is nil if the node has none.
 	TestAlert func(ctx context.Context, severity, by string) []*pb.AlertDelivery
+	// Settings compares the members' shared settings, and relays their alerts. It may be nil.
+	Settings SharedSettings
+	// DefaultPolicies returns the policies whose decisions a cluster without policies shows. It may
+	// be nil.
+	DefaultPolicies func() []*pb.Document
 	// HasAlertReceiver is true if this node has at least one alert receiver.
 	HasAlertReceiver bool
 	// Registerer registers the API's metrics. If it is nil, they are not registered.
@@ -260,6 +265,8 @@ type Server struct {
 	metrics *metrics
 	inside  *auth.Inside
 	limiter *limit.Limiter
+
+	defaultsPreview atomic.Pointer[defaultsPreview]
 
 	// largeRequestSlots holds a semaphore of capacity 1 for each of the methods Plan and Apply,
 	// keyed by method name. A large request holds the semaphore of its method while it is

@@ -95,6 +95,8 @@ var rolesByMethod = map[string]string{
 	"/tidegate.v1.LinkService/FilterLinks":                           ".ao.....",
 	"/tidegate.v1.LinkService/NotifyLinks":                           ".ao.....",
 	"/tidegate.v1.MemberService/LocalStatus":                         "m.......",
+	"/tidegate.v1.MemberService/GetSettings":                         "m.......",
+	"/tidegate.v1.MemberService/RelayAlerts":                         "m.......",
 	"/tidegate.v1.MemberService/ConvictRule":                         "m.......",
 	"/grpc.health.v1.Health/Check":                                   "maovdpcr",
 	"/grpc.health.v1.Health/List":                                    "maovdpcr",

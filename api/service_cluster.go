@@ -58,6 +58,9 @@ func (s *clusterService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.S
 	out.Advice = append(out.Advice, rollout.OutdatedDefaults(st)...)
 	out.Advice = append(out.Advice, s.clockAdvice()...)
 	out.Advice = append(out.Advice, rollout.UnboundDetectors(st)...)
+	if s.deps.Settings != nil {
+		out.Advice = append(out.Advice, s.deps.Settings.Gaps()...)
+	}
 	if s.deps.History.Failing() {
 		node := s.ctrl.Status().NodeID
 		text := fmt.Sprintf("Node %s cannot write its incident history. Check its disk and its log.", node)

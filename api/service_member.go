@@ -82,7 +82,7 @@ func (s *Server) validateJoiningNode(ctx context.Context, m controller.Member) (
 	resp, err := pb.NewMemberServiceClient(conn).LocalStatus(ctx, &pb.LocalStatusRequest{})
 	if err != nil {
 		return refuse("at %s there is no node %s that is ready to join (%s): "+
-			"start it with join: true in the cluster section of its config file; its certificate must name %s",
+			"start it with a config file that lists the other members too; its certificate must name %s",
 			m.APIAddress, m.ID, delivery.DescribeCallFailure(ctx, err), auth.Identity{Role: auth.Member, Name: m.ID}.URI(s.cfg.Cluster))
 	}
 	node := resp.GetNode()
@@ -93,7 +93,7 @@ func (s *Server) validateJoiningNode(ctx context.Context, m controller.Member) (
 			node.GetVersion(), level)
 	case !node.GetJoining() && (!known || !old.Removed.IsZero()):
 		return refuse("%s is not waiting to join: it already has its own data. Stop it, empty its data directory, "+
-			"and start it with join: true in the cluster section of its config file", m.ID)
+			"and start it with a config file that lists the other members too", m.ID)
 	}
 	if err := CheckCalled(node.GetRaftAddress()); err != nil {
 		return refuse("the raft address of %s cannot be used: %s; correct it in the cluster section of its config file, and start it again", m.ID, err)

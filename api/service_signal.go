@@ -124,6 +124,7 @@ func (s *signalService) evaluateOrForward(ctx context.Context, by auth.Caller, i
 	if len(verdicts) != len(valid) {
 		return fmt.Errorf("cannot answer the batch: %d signals produced %d verdicts", len(valid), len(verdicts))
 	}
+	s.addWhatDefaultsWouldDo(by.Principal(), valid, verdicts)
 	converted := make([]*pb.Verdict, len(verdicts))
 	for i, v := range verdicts {
 		converted[i] = convert.VerdictProto(v)
@@ -292,8 +293,9 @@ func (s *signalService) Preview(ctx context.Context, req *pb.SignalServicePrevie
 		if len(d.Violations) > 0 {
 			return nil, apierror.RefusalError(d)
 		}
-		st := s.ctrl.State()
-		out := &pb.SignalServicePreviewResponse{Verdict: convert.VerdictProto(d.Verdict), Read: s.readInfoAt(st, index)}
+		st, verdicts := s.ctrl.State(), []record.Verdict{d.Verdict}
+		s.addWhatDefaultsWouldDo(by.Principal(), []attack.Signal{sig}, verdicts)
+		out := &pb.SignalServicePreviewResponse{Verdict: convert.VerdictProto(verdicts[0]), Read: s.readInfoAt(st, index)}
 		s.warnOfFullCircuit(by, out.GetVerdict(), sig.Targets)
 		if sig.Drill {
 			// The verdict on a drill (a test signal) describes the rules only in text, so preview

@@ -132,6 +132,7 @@ var layers = []layer{
 	}},
 	// The commands. They may import everything, unlike the packages that serve them.
 	{path: "cmd/tidegate", may: []string{anything}},
+	{path: "cmd/tidegate/defaults"},
 	{path: "internal/cli", may: []string{anything}},
 	{path: "internal/cli/client", may: []string{
 		"api", "api/auth", "internal/config/manifest", "internal/config/strict", "policy/reason", "proto/tidegate/v1",
@@ -143,6 +144,7 @@ var layers = []layer{
 	{
 		path: "internal/node",
 		may: []string{
+			"cmd/tidegate/defaults", "internal/config/manifest", // for what the default policies would do
 			"policy", // for the callback that finds a mitigation's incident
 			"api", "api/auth", "api/auth/pki", "api/webui", "api/webui/signin", "api/rest",
 			"api/webhook", "bgp", "bgp/flowspec", "bgp/remote", "bgp/wanted", "controller",
@@ -152,7 +154,7 @@ var layers = []layer{
 			"internal/line/probes", "internal/incident/transit/sampler", "internal/detect/rollout", "internal/monitor/members",
 		},
 	},
-	{path: "internal/cli/newnode", may: []string{"api/auth", "api/auth/pki", "bgp/flowspec", "internal/node"}},
+	{path: "internal/cli/newnode", may: []string{"api/auth", "api/auth/pki", "bgp/flowspec", "internal/config/strict", "internal/node"}},
 	{
 		path: "internal/cli/output",
 		may: []string{

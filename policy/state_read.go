@@ -121,6 +121,14 @@ func (s *State) RuleTables() iter.Seq[*inventory.Router] {
 // Policies yields the policies in evaluation order: by descending priority, then by name.
 func (s *State) Policies() iter.Seq[*inventory.Policy] { return s.inv.Policies() }
 
+// HasPolicies reports whether any policy is stored. Without one, nothing is mitigated automatically.
+func (s *State) HasPolicies() bool {
+	for range s.Policies() {
+		return true
+	}
+	return false
+}
+
 // Policy returns a policy by name.
 func (s *State) Policy(name string) (*inventory.Policy, bool) { return s.inv.Policy(name) }
 

@@ -140,6 +140,8 @@ func Table() Rights {
 
 		pb.MemberService_Checkpoints_FullMethodName:    {Member},
 		pb.MemberService_LocalStatus_FullMethodName:    {Member},
+		pb.MemberService_GetSettings_FullMethodName:    {Member},
+		pb.MemberService_RelayAlerts_FullMethodName:    {Member},
 		pb.MemberService_ConvictRule_FullMethodName:    {Member},
 		pb.MemberService_ReportCanary_FullMethodName:   {Member},
 		pb.MemberService_WantedRoutes_FullMethodName:   {Member},

@@ -25,6 +25,7 @@ func TestRolloutFormSetsMode(t *testing.T) {
 	if err := s.cluster.Put(&policy.PutLevel{Level: policy.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
+	s.apply(&pb.Document{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "all", Action: &pb.Action{Discard: true}}}})
 	collector := &pb.Collector{Name: "north", Started: timestamppb.Now(), LocalMode: "until-live"}
 	if err := s.collectors.Report("flows", collector, time.Now()); err != nil {
 		t.Fatal(err)

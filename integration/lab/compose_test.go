@@ -68,6 +68,7 @@ func TestInstallGuideWorksWithCompose(t *testing.T) {
 	expect("detector status", "1:1000 exported")
 	expect("detector status", "measured for 1 of 2")
 	expect("mitigation suggest 203.0.113.10", "verdict")
+	e.must(t, script("docker-compose run --rm -T cli policy defaults | docker-compose run --rm -T cli apply -f -")...)
 	expect("detector live uni-a --reason tested", "1 of 2 live")
 	e.must(t, script("docker-compose run --rm cli report --since 24h -f /out/report.html; test -s out/report.html")...)
 	if out, err := e.run(t.Context(), script("docker-compose exec -T collector /tidegate cluster status")...); !strings.Contains(out, "no server") {

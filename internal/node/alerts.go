@@ -1,6 +1,8 @@
 package node
 
 import (
+	"cmp"
+	"fmt"
 	"net/url"
 	"slices"
 	"strings"
@@ -34,6 +36,12 @@ type Alerts struct {
 	MaxLoss float64
 }
 
+// These are the defaults of the thresholds, in percent.
+const (
+	defaultMaxThrough = 100 * incident.DefaultMaxThrough
+	defaultMaxLoss    = 100 * analyzer.DefaultMaxLoss
+)
+
 // AlertWebhook is a webhook that receives the alerts in signed requests. Secret is the name of the
 // signing secret.
 type AlertWebhook struct{ URL, Secret string }
@@ -44,7 +52,7 @@ func readAlerts(s *strict.Section, secrets map[string]string, server Mail) Alert
 	if !ok {
 		return Alerts{}
 	}
-	a := Alerts{Token: readSecretName(sub, "token", secrets), MaxThrough: 100 * incident.DefaultMaxThrough, MaxLoss: 100 * analyzer.DefaultMaxLoss}
+	a := Alerts{Token: readSecretName(sub, "token", secrets), MaxThrough: defaultMaxThrough, MaxLoss: defaultMaxLoss}
 	switch a.User, a.Secret = sub.Text("user"), readSecretName(sub, "secret", secrets); {
 	case (a.User == "") != (a.Secret == ""):
 		sub.AddProblem("user", "and secret must be set together; write both, or neither")
@@ -131,8 +139,27 @@ func readSecretName(s *strict.Section, key string, secrets map[string]string) st
 	return name
 }
 
-// newNotifier returns the notifier that sends alerts to on-call staff, and registers its metric.
-func (w *wiring) newNotifier(incidents *incident.Store, detectors *collectorhealth.Registry, mailer *mail.Sender) *notify.Notifier {
+// alertSecrets returns the names of the secrets with which alerts are delivered.
+func (c Config) alertSecrets() []string {
+	names := []string{c.Alerts.Token, c.Alerts.Secret, c.Mail.Secret}
+	for _, h := range c.Alerts.Webhooks {
+		names = append(names, h.Secret)
+	}
+	return names
+}
+
+// lackingSecret explains that the node could not read one of the named secrets, or returns "".
+func (n *Node) lackingSecret(names ...string) string {
+	for _, name := range names {
+		if _, ok := n.secrets[name]; !ok && name != "" {
+			return fmt.Sprintf("its secret %q could not be read at the start", name)
+		}
+	}
+	return ""
+}
+
+// newAlertRouter returns the component that sends alerts to on-call staff, and registers its metric.
+func (w *wiring) newAlertRouter(incidents *incident.Store, detectors *collectorhealth.Registry, mailer *mail.Sender, peers *peerSettings) *notify.Router {
 	cfg := w.n.cfg
 	mailServer := w.mailConfig()
 	notifyConfig := notify.Config{
@@ -143,26 +170,33 @@ func (w *wiring) newNotifier(incidents *incident.Store, detectors *collectorheal
 		notifyConfig.Pages = w.deskURL()
 		notifyConfig.FallbackPages = cfg.Desk.FallbackURL
 	}
+	unusable := map[string]string{}
+	for _, to := range cfg.Alerts.MailTo {
+		unusable[to] = w.n.lackingSecret(cfg.Mail.Secret)
+	}
 	token, _ := w.n.secret(cfg.Alerts.Token)
 	for _, a := range cfg.Alerts.Alertmanagers {
 		r := notify.Alertmanager(a, token)
 		r.User = cfg.Alerts.User
 		r.Password, _ = w.n.secret(cfg.Alerts.Secret)
+		unusable[r.URL] = w.n.lackingSecret(cfg.Alerts.Token, cfg.Alerts.Secret)
 		notifyConfig.Receivers = append(notifyConfig.Receivers, r)
 	}
 	for _, h := range cfg.Alerts.Webhooks {
 		key, _ := w.n.secret(h.Secret)
-		notifyConfig.Receivers = append(notifyConfig.Receivers, notify.Receiver{URL: h.URL, Key: key})
+		unusable[h.URL] = w.n.lackingSecret(h.Secret)
+		// A receiver without a key would count as an Alertmanager. An unusable one signs nothing.
+		notifyConfig.Receivers = append(notifyConfig.Receivers, notify.Receiver{URL: h.URL, Key: cmp.Or(key, unusable[h.URL])})
 	}
-	n := notify.New(notifyConfig, notify.Deps{
+	n := notify.NewRouter(notifyConfig, notify.Deps{
 		Cluster: w.controller, Unready: w.unreadyReasons, Traffic: incidents, Logger: w.n.log.With("part", "alerts"),
 		Certificates: w.certificateWarnings, MailFailures: mailer.Failures, Collectors: detectors, SendMail: mailServer.Send,
-		Members: &w.others, Now: wallClock(),
-	})
+		Members: &w.others, Now: wallClock(), LastingGaps: peers.lastingGaps,
+	}, peers, unusable)
 	w.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "tidegate_alerts_delivered", Help: "1 while an Alertmanager accepts the cluster's alerts from this node; else 0.",
 	}, func() float64 {
-		if n.DeliversToAlertmanager() {
+		if n.Notifier().DeliversToAlertmanager() {
 			return 1
 		}
 		return 0

@@ -59,6 +59,15 @@ func Check(cfg Config, now time.Time) []Finding {
 	return c.findings
 }
 
+// CheckOffline runs the subset of Check that needs nothing but the config file, and thus works on any
+// machine.
+func CheckOffline(cfg Config) []Finding {
+	c := &checker{cfg: cfg}
+	c.checkMembership()
+	c.addFinding(Good, "file", "valid; its certificates, secrets, directories and addresses were not checked")
+	return c.findings
+}
+
 // checkDesk checks the certificate of the web UI.
 func (c *checker) checkDesk() {
 	d := c.cfg.Desk

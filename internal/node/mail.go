@@ -169,10 +169,10 @@ func (w *wiring) newMailer(server *api.Server, attacks mail.Attacks, past *histo
 }
 
 // customerMailConfig returns the mail configuration for customer emails. Its Server is empty if
-// StaffOnly is set.
+// StaffOnly is set, or if the node lacks the password.
 func (w *wiring) customerMailConfig() *mail.Config {
 	config := w.mailConfig()
-	if w.n.cfg.Mail.StaffOnly {
+	if w.n.cfg.Mail.StaffOnly || w.n.lackingSecret(w.n.cfg.Mail.Secret) != "" {
 		config.Server = ""
 	}
 	return config

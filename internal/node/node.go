@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"net"
 	"os"
 	"path/filepath"
@@ -40,7 +41,6 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/members"
 	"github.com/tidegate/tidegate/internal/monitor/scrubber"
 	"github.com/tidegate/tidegate/internal/monitor/upstream"
-	"github.com/tidegate/tidegate/internal/notify"
 	"github.com/tidegate/tidegate/policy"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -78,7 +78,7 @@ func New(cfg Config, deps Deps) (*Node, error) {
 	if deps.Logger == nil {
 		return nil, errors.New("cannot create a node without a logger")
 	}
-	secrets, err := readSecretFiles(cfg.Secrets)
+	secrets, err := readSecretFiles(cfg.withoutUnreadableAlertSecrets(deps.Logger))
 	if err != nil {
 		return nil, err
 	}
@@ -91,6 +91,23 @@ func New(cfg Config, deps Deps) (*Node, error) {
 		}
 	}
 	return &Node{cfg: cfg, deps: deps, log: deps.Logger.With("node", cfg.Node), secrets: secrets}, nil
+}
+
+// withoutUnreadableAlertSecrets returns the secret files without which the node must not start. A
+// node with peers can page through them, and the cluster still needs its vote and its rules.
+func (c Config) withoutUnreadableAlertSecrets(log *slog.Logger) map[string]string {
+	files := maps.Clone(c.Secrets)
+	for _, name := range c.alertSecrets() {
+		path, ok := files[name]
+		if !ok || c.bootstrapsAlone() {
+			continue
+		}
+		if _, err := readSecretFiles(map[string]string{name: path}); err != nil {
+			log.Error("this node pages through the other nodes, because it lacks a secret", "error", err)
+			delete(files, name)
+		}
+	}
+	return files
 }
 
 // readSecretFiles takes a map from secret names to file paths, and returns a map from the same
@@ -288,7 +305,7 @@ func (w *wiring) buildComponents() ([]component, error) {
 	past := newHistory(cfg, incidents, w.controller, log)
 	prober := w.newProber()
 	scheduler := w.newIncidentScheduler(incidents, past, store, detectors, prober)
-	var notifier *notify.Notifier // set before the server starts serving
+	settings := &peerSettings{w: w, digests: cfg.sharedDigests(w.n.secrets)}
 	server, err := api.New(api.Config{
 		Cluster: cfg.Cluster.Name, Version: w.n.deps.Version, ASN: cfg.BGP.ASN, RouterID: cfg.BGP.RouterID, Limits: cfg.Limits,
 		BGPAddress: cfg.BGP.LocalAddress, BGPIPv6: cfg.BGP.LocalIPv6, RTBHAddress: cfg.BGP.RTBHAddress, RTBHIPv6: cfg.BGP.RTBHIPv6,
@@ -300,8 +317,9 @@ func (w *wiring) buildComponents() ([]component, error) {
 		Counters: polled.Store, Elapsed: polled.Elapsed, Collectors: detectors, History: past, Scheduler: scheduler,
 		HasAlertReceiver: cfg.Alerts.hasReceiver(), Probes: prober, Transit: transits,
 		Members: &w.others, Now: wallClock(), ReceiveTunnel: tunnelReceiver(store),
+		Settings: settings, DefaultPolicies: defaultPolicies(),
 		TestAlert: func(ctx context.Context, severity, by string) []*pb.AlertDelivery {
-			return notifier.Test(ctx, severity, by)
+			return settings.router.Notifier().Test(ctx, severity, by)
 		},
 	})
 	if err != nil {
@@ -321,7 +339,7 @@ func (w *wiring) buildComponents() ([]component, error) {
 		return 1
 	}))
 	mailer := w.newMailer(server, incidents, past)
-	notifier = w.newNotifier(incidents, detectors, mailer)
+	settings.router = w.newAlertRouter(incidents, detectors, mailer, settings)
 	components := []component{
 		{"http", func(ctx context.Context) error {
 			return serveHTTP(ctx, w.httpListener, newStatusHandler(w.unreadyReasons, w.metricsGatherer()))
@@ -357,7 +375,8 @@ func (w *wiring) buildComponents() ([]component, error) {
 		{"incidents", scheduler.Run},
 		{"counters", poller.Run},
 		{"scrubbers", scrubber.NewWatcher(scrubber.Deps{Cluster: w.controller, Traffic: incidents, Probe: scrubber.Probe, Logger: log.With("part", "scrubbers")}).Run},
-		{"alerts", notifier.Run},
+		{"settings", settings.run},
+		{"alerts", settings.router.Run},
 	}...)
 	if w.localSpeaker != nil && !cfg.issuesOwnCertificates() {
 		f := &withdrawalFollower{speaker: w.narrowed, members: w.roster.members, self: cfg.Node, dial: w.dialer.Dial, log: log.With("part", "bgp"), onRemoved: func() {}}

@@ -42,6 +42,7 @@ func catalog() []catalogEntry {
 		{"TidegateNodeUnready", "page or info", "troubleshooting.md#a-node-is-not-ready", "A node is not ready. The alert pages if the cluster has only one node."},
 		{"TidegateNodeDown", "warning", "troubleshooting.md#a-node-is-not-ready", "A node has not responded to the leader for 30 seconds."},
 		{"TidegateClocksDiffer", "warning", "troubleshooting.md#clocks-differ", "The clock of a node or of an alert receiver differs from the leader's."},
+		{"TidegateSettingsDiffer", "warning", "cluster.md#keep-the-settings-equal", "Settings that must be equal on all nodes have differed for 15 minutes."},
 		{"TidegateCertificateExpiring", "info", "access.md#renew-certificates", "A certificate in use expires soon."},
 		{"TidegateCertificateRefused", "page or info", "troubleshooting.md#a-certificate-is-not-accepted", "A certificate was refused. The alert pages if it belongs to a detector or a node."},
 		{"TidegateCustomerNotTold", "info", "alerts.md#notify-customers", "An email to a customer has failed, or may arrive late."},

@@ -147,6 +147,8 @@ type Deps struct {
 	Certificates func() []certwatch.Warning
 	// MailFailures returns the recent failures of email to each customer. It may be nil.
 	MailFailures func() map[inventory.CustomerID][]string
+	// LastingGaps describes the settings that have long differed between the nodes. It may be nil.
+	LastingGaps func() []string
 	// SendMail sends one email. It is required if Config.MailTo is set.
 	SendMail func(context.Context, mail.Message) error
 }
@@ -363,6 +365,7 @@ func (n *Notifier) collectAlerts(now time.Time) []Alert {
 		out = append(out, n.detectionAlerts(s)...)
 		out = append(out, n.nodeDownAlerts(now)...)
 		out = append(out, n.clockAlerts()...)
+		out = append(out, n.settingsAlerts()...)
 	case now.Sub(n.leaderSeenAt) >= nodeGracePeriod:
 		// Every node without a leader sends this alert with the same labels, so Alertmanager treats
 		// them as one alert.

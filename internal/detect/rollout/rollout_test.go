@@ -48,6 +48,12 @@ func stateWithThreeCustomers(t *testing.T) *policy.State {
 	return apply(t, s, &policy.PutDetectionMode{For: customer(3, "").Ref(), Mode: live})
 }
 
+// stateWithPolicy is like stateWithThreeCustomers, with a policy, without which no customer is live.
+func stateWithPolicy(t *testing.T) *policy.State {
+	t.Helper()
+	return apply(t, stateWithThreeCustomers(t), put(&inventory.Policy{Name: "all"}))
+}
+
 // collectors returns a registry with one collector of the detector "flows" for each local mode. The
 // collectors are named site0, site1 and so on.
 func collectors(t *testing.T, localModes ...string) *collectorhealth.Registry {
@@ -81,10 +87,18 @@ func TestSummaryCountsCustomersNotInObserveMode(t *testing.T) {
 		"plain --observe":    {[]string{collectorhealth.AlwaysObserves}, []string{"mode_overridden c3", "0 of 3 live"}},
 		"one lacks the flag": {[]string{collectorhealth.ObservesUntilLive, collectorhealth.FollowsCluster}, []string{"modes_differ site1", "2 of 3 live"}},
 	} {
-		summary := collectors(t, tt.collectors...).Summary(stateWithThreeCustomers(t))
+		summary := collectors(t, tt.collectors...).Summary(stateWithPolicy(t))
 		if diff := cmp.Diff(tt.want, append(kinds(summary.GetWarnings()), collectorhealth.LiveCustomersText(summary))); diff != "" {
 			t.Errorf("%s: warnings and number of live customers (-want +got):\n%s", name, diff)
 		}
+	}
+}
+
+func TestNoCustomerIsLiveWithoutPolicy(t *testing.T) {
+	summary := collectors(t, collectorhealth.FollowsCluster).Summary(stateWithThreeCustomers(t))
+	got := append(kinds(summary.GetWarnings()), collectorhealth.LiveCustomersText(summary))
+	if diff := cmp.Diff([]string{"no_policy", "0 of 3 live"}, got); diff != "" {
+		t.Errorf("warnings and number of live customers (-want +got):\n%s", diff)
 	}
 }
 
@@ -218,7 +232,7 @@ func TestLiveCustomerCountSurvivesLossOfEitherCollector(t *testing.T) {
 		}
 		now = now.Add(time.Hour)
 		report(survivor)
-		if got := collectorhealth.LiveCustomersText(r.Summary(stateWithThreeCustomers(t))); got != "1 of 3 live" {
+		if got := collectorhealth.LiveCustomersText(r.Summary(stateWithPolicy(t))); got != "1 of 3 live" {
 			t.Errorf("with only shard %d running: LiveCustomersText() = %q, want \"1 of 3 live\"", survivor, got)
 		}
 	}

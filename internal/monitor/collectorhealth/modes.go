@@ -76,6 +76,11 @@ func (j *evaluation) computeModes() effectiveModes {
 	}
 	documents := slices.Collect(j.state.Documents(inventory.KindDetector))
 	m.warnings = slices.Concat(m.warnings, j.modeMismatchAdvice(collectors), UnusedSettingsAdvice(documents, slices.Compact(detectors)))
+	if len(m.live) > 0 && !j.state.HasPolicies() {
+		clear(m.live)
+		const text = "There is no policy, so no attack gets a rule. Each attack shows what the defaults would do. Apply the output of tidegate policy defaults."
+		m.warnings = append(m.warnings, &pb.Advice{Kind: "no_policy", Text: text})
+	}
 	return m
 }
 

@@ -217,6 +217,299 @@ func (x *LocalStatusResponse) GetTerm() uint64 {
 	return 0
 }
 
+type GetSettingsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetSettingsRequest) Reset() {
+	*x = GetSettingsRequest{}
+	mi := &file_tidegate_v1_member_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetSettingsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetSettingsRequest) ProtoMessage() {}
+
+func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_member_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetSettingsRequest.ProtoReflect.Descriptor instead.
+func (*GetSettingsRequest) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{2}
+}
+
+type GetSettingsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A digest of each setting that the node has, by its key in the config file.
+	Digests   map[string]string `protobuf:"bytes,1,rep,name=digests,proto3" json:"digests,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Receivers []*AlertReceiver  `protobuf:"bytes,2,rep,name=receivers,proto3" json:"receivers,omitempty"`
+	// The lowest severity that the node mails to staff, and the domain of its Message-IDs.
+	MailSeverity  string `protobuf:"bytes,3,opt,name=mail_severity,json=mailSeverity,proto3" json:"mail_severity,omitempty"`
+	MailDomain    string `protobuf:"bytes,4,opt,name=mail_domain,json=mailDomain,proto3" json:"mail_domain,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetSettingsResponse) Reset() {
+	*x = GetSettingsResponse{}
+	mi := &file_tidegate_v1_member_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetSettingsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetSettingsResponse) ProtoMessage() {}
+
+func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_member_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetSettingsResponse.ProtoReflect.Descriptor instead.
+func (*GetSettingsResponse) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *GetSettingsResponse) GetDigests() map[string]string {
+	if x != nil {
+		return x.Digests
+	}
+	return nil
+}
+
+func (x *GetSettingsResponse) GetReceivers() []*AlertReceiver {
+	if x != nil {
+		return x.Receivers
+	}
+	return nil
+}
+
+func (x *GetSettingsResponse) GetMailSeverity() string {
+	if x != nil {
+		return x.MailSeverity
+	}
+	return ""
+}
+
+func (x *GetSettingsResponse) GetMailDomain() string {
+	if x != nil {
+		return x.MailDomain
+	}
+	return ""
+}
+
+// AlertReceiver is a receiver in a node's config file.
+type AlertReceiver struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A digest of the URL, which may hold a secret, or the email address.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// As in AlertDelivery.
+	Kind string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	// Why the node cannot deliver to the receiver at present; empty if it knows of no reason.
+	Problem       string `protobuf:"bytes,4,opt,name=problem,proto3" json:"problem,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AlertReceiver) Reset() {
+	*x = AlertReceiver{}
+	mi := &file_tidegate_v1_member_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AlertReceiver) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AlertReceiver) ProtoMessage() {}
+
+func (x *AlertReceiver) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_member_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AlertReceiver.ProtoReflect.Descriptor instead.
+func (*AlertReceiver) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *AlertReceiver) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *AlertReceiver) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *AlertReceiver) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *AlertReceiver) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+type RelayAlertsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in AlertReceiver.id.
+	Receiver string `protobuf:"bytes,1,opt,name=receiver,proto3" json:"receiver,omitempty"`
+	// The alerts in the format of Alertmanager's API, or the text of an email.
+	Body []byte `protobuf:"bytes,2,opt,name=body,proto3" json:"body,omitempty"`
+	// The headers of an email.
+	Subject       string `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`
+	MessageId     string `protobuf:"bytes,4,opt,name=message_id,json=messageId,proto3" json:"message_id,omitempty"`
+	References    string `protobuf:"bytes,5,opt,name=references,proto3" json:"references,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RelayAlertsRequest) Reset() {
+	*x = RelayAlertsRequest{}
+	mi := &file_tidegate_v1_member_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RelayAlertsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RelayAlertsRequest) ProtoMessage() {}
+
+func (x *RelayAlertsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_member_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RelayAlertsRequest.ProtoReflect.Descriptor instead.
+func (*RelayAlertsRequest) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *RelayAlertsRequest) GetReceiver() string {
+	if x != nil {
+		return x.Receiver
+	}
+	return ""
+}
+
+func (x *RelayAlertsRequest) GetBody() []byte {
+	if x != nil {
+		return x.Body
+	}
+	return nil
+}
+
+func (x *RelayAlertsRequest) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *RelayAlertsRequest) GetMessageId() string {
+	if x != nil {
+		return x.MessageId
+	}
+	return ""
+}
+
+func (x *RelayAlertsRequest) GetReferences() string {
+	if x != nil {
+		return x.References
+	}
+	return ""
+}
+
+type RelayAlertsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RelayAlertsResponse) Reset() {
+	*x = RelayAlertsResponse{}
+	mi := &file_tidegate_v1_member_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RelayAlertsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RelayAlertsResponse) ProtoMessage() {}
+
+func (x *RelayAlertsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_member_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RelayAlertsResponse.ProtoReflect.Descriptor instead.
+func (*RelayAlertsResponse) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{6}
+}
+
 type CheckpointsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -225,7 +518,7 @@ type CheckpointsRequest struct {
 
 func (x *CheckpointsRequest) Reset() {
 	*x = CheckpointsRequest{}
-	mi := &file_tidegate_v1_member_proto_msgTypes[2]
+	mi := &file_tidegate_v1_member_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -237,7 +530,7 @@ func (x *CheckpointsRequest) String() string {
 func (*CheckpointsRequest) ProtoMessage() {}
 
 func (x *CheckpointsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_member_proto_msgTypes[2]
+	mi := &file_tidegate_v1_member_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -250,7 +543,7 @@ func (x *CheckpointsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointsRequest.ProtoReflect.Descriptor instead.
 func (*CheckpointsRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{2}
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{7}
 }
 
 type CheckpointsResponse struct {
@@ -264,7 +557,7 @@ type CheckpointsResponse struct {
 
 func (x *CheckpointsResponse) Reset() {
 	*x = CheckpointsResponse{}
-	mi := &file_tidegate_v1_member_proto_msgTypes[3]
+	mi := &file_tidegate_v1_member_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -276,7 +569,7 @@ func (x *CheckpointsResponse) String() string {
 func (*CheckpointsResponse) ProtoMessage() {}
 
 func (x *CheckpointsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_member_proto_msgTypes[3]
+	mi := &file_tidegate_v1_member_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -289,7 +582,7 @@ func (x *CheckpointsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointsResponse.ProtoReflect.Descriptor instead.
 func (*CheckpointsResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{3}
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CheckpointsResponse) GetCheckpoints() []*Checkpoint {
@@ -318,7 +611,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_tidegate_v1_member_proto_msgTypes[4]
+	mi := &file_tidegate_v1_member_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -330,7 +623,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_member_proto_msgTypes[4]
+	mi := &file_tidegate_v1_member_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -343,7 +636,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{4}
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Checkpoint) GetIndex() uint64 {
@@ -373,7 +666,7 @@ type ConvictRuleRequest struct {
 
 func (x *ConvictRuleRequest) Reset() {
 	*x = ConvictRuleRequest{}
-	mi := &file_tidegate_v1_member_proto_msgTypes[5]
+	mi := &file_tidegate_v1_member_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -385,7 +678,7 @@ func (x *ConvictRuleRequest) String() string {
 func (*ConvictRuleRequest) ProtoMessage() {}
 
 func (x *ConvictRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_member_proto_msgTypes[5]
+	mi := &file_tidegate_v1_member_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -398,7 +691,7 @@ func (x *ConvictRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConvictRuleRequest.ProtoReflect.Descriptor instead.
 func (*ConvictRuleRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{5}
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ConvictRuleRequest) GetRouter() string {
@@ -432,7 +725,7 @@ type ConvictRuleResponse struct {
 
 func (x *ConvictRuleResponse) Reset() {
 	*x = ConvictRuleResponse{}
-	mi := &file_tidegate_v1_member_proto_msgTypes[6]
+	mi := &file_tidegate_v1_member_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -444,7 +737,7 @@ func (x *ConvictRuleResponse) String() string {
 func (*ConvictRuleResponse) ProtoMessage() {}
 
 func (x *ConvictRuleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_member_proto_msgTypes[6]
+	mi := &file_tidegate_v1_member_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -457,7 +750,7 @@ func (x *ConvictRuleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConvictRuleResponse.ProtoReflect.Descriptor instead.
 func (*ConvictRuleResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{6}
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ConvictRuleResponse) GetText() string {
@@ -483,7 +776,7 @@ type ReportCanaryRequest struct {
 
 func (x *ReportCanaryRequest) Reset() {
 	*x = ReportCanaryRequest{}
-	mi := &file_tidegate_v1_member_proto_msgTypes[7]
+	mi := &file_tidegate_v1_member_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -495,7 +788,7 @@ func (x *ReportCanaryRequest) String() string {
 func (*ReportCanaryRequest) ProtoMessage() {}
 
 func (x *ReportCanaryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_member_proto_msgTypes[7]
+	mi := &file_tidegate_v1_member_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -508,7 +801,7 @@ func (x *ReportCanaryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportCanaryRequest.ProtoReflect.Descriptor instead.
 func (*ReportCanaryRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{7}
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ReportCanaryRequest) GetId() string {
@@ -549,7 +842,7 @@ type ReportCanaryResponse struct {
 
 func (x *ReportCanaryResponse) Reset() {
 	*x = ReportCanaryResponse{}
-	mi := &file_tidegate_v1_member_proto_msgTypes[8]
+	mi := &file_tidegate_v1_member_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -561,7 +854,7 @@ func (x *ReportCanaryResponse) String() string {
 func (*ReportCanaryResponse) ProtoMessage() {}
 
 func (x *ReportCanaryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_member_proto_msgTypes[8]
+	mi := &file_tidegate_v1_member_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -574,7 +867,7 @@ func (x *ReportCanaryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportCanaryResponse.ProtoReflect.Descriptor instead.
 func (*ReportCanaryResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{8}
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ReportCanaryResponse) GetText() string {
@@ -604,7 +897,7 @@ type WantedRoutesRequest struct {
 
 func (x *WantedRoutesRequest) Reset() {
 	*x = WantedRoutesRequest{}
-	mi := &file_tidegate_v1_member_proto_msgTypes[9]
+	mi := &file_tidegate_v1_member_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -616,7 +909,7 @@ func (x *WantedRoutesRequest) String() string {
 func (*WantedRoutesRequest) ProtoMessage() {}
 
 func (x *WantedRoutesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_member_proto_msgTypes[9]
+	mi := &file_tidegate_v1_member_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -629,7 +922,7 @@ func (x *WantedRoutesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WantedRoutesRequest.ProtoReflect.Descriptor instead.
 func (*WantedRoutesRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{9}
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *WantedRoutesRequest) GetRevision() uint64 {
@@ -688,7 +981,7 @@ type WantedRoutesResponse struct {
 
 func (x *WantedRoutesResponse) Reset() {
 	*x = WantedRoutesResponse{}
-	mi := &file_tidegate_v1_member_proto_msgTypes[10]
+	mi := &file_tidegate_v1_member_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -700,7 +993,7 @@ func (x *WantedRoutesResponse) String() string {
 func (*WantedRoutesResponse) ProtoMessage() {}
 
 func (x *WantedRoutesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_member_proto_msgTypes[10]
+	mi := &file_tidegate_v1_member_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -713,7 +1006,7 @@ func (x *WantedRoutesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WantedRoutesResponse.ProtoReflect.Descriptor instead.
 func (*WantedRoutesResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{10}
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *WantedRoutesResponse) GetRevision() uint64 {
@@ -759,7 +1052,7 @@ type WantedRoute struct {
 
 func (x *WantedRoute) Reset() {
 	*x = WantedRoute{}
-	mi := &file_tidegate_v1_member_proto_msgTypes[11]
+	mi := &file_tidegate_v1_member_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -771,7 +1064,7 @@ func (x *WantedRoute) String() string {
 func (*WantedRoute) ProtoMessage() {}
 
 func (x *WantedRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_member_proto_msgTypes[11]
+	mi := &file_tidegate_v1_member_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -784,7 +1077,7 @@ func (x *WantedRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WantedRoute.ProtoReflect.Descriptor instead.
 func (*WantedRoute) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{11}
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *WantedRoute) GetKey() []byte {
@@ -876,7 +1169,7 @@ type ShareTrafficRequest struct {
 
 func (x *ShareTrafficRequest) Reset() {
 	*x = ShareTrafficRequest{}
-	mi := &file_tidegate_v1_member_proto_msgTypes[12]
+	mi := &file_tidegate_v1_member_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -888,7 +1181,7 @@ func (x *ShareTrafficRequest) String() string {
 func (*ShareTrafficRequest) ProtoMessage() {}
 
 func (x *ShareTrafficRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_member_proto_msgTypes[12]
+	mi := &file_tidegate_v1_member_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -901,7 +1194,7 @@ func (x *ShareTrafficRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareTrafficRequest.ProtoReflect.Descriptor instead.
 func (*ShareTrafficRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{12}
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ShareTrafficRequest) GetAt() *timestamppb.Timestamp {
@@ -1038,7 +1331,7 @@ type UnreachedMitigation struct {
 
 func (x *UnreachedMitigation) Reset() {
 	*x = UnreachedMitigation{}
-	mi := &file_tidegate_v1_member_proto_msgTypes[13]
+	mi := &file_tidegate_v1_member_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1050,7 +1343,7 @@ func (x *UnreachedMitigation) String() string {
 func (*UnreachedMitigation) ProtoMessage() {}
 
 func (x *UnreachedMitigation) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_member_proto_msgTypes[13]
+	mi := &file_tidegate_v1_member_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1063,7 +1356,7 @@ func (x *UnreachedMitigation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnreachedMitigation.ProtoReflect.Descriptor instead.
 func (*UnreachedMitigation) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{13}
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *UnreachedMitigation) GetMitigation() uint64 {
@@ -1121,7 +1414,7 @@ type ReportedAttack struct {
 
 func (x *ReportedAttack) Reset() {
 	*x = ReportedAttack{}
-	mi := &file_tidegate_v1_member_proto_msgTypes[14]
+	mi := &file_tidegate_v1_member_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1133,7 +1426,7 @@ func (x *ReportedAttack) String() string {
 func (*ReportedAttack) ProtoMessage() {}
 
 func (x *ReportedAttack) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_member_proto_msgTypes[14]
+	mi := &file_tidegate_v1_member_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1146,7 +1439,7 @@ func (x *ReportedAttack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportedAttack.ProtoReflect.Descriptor instead.
 func (*ReportedAttack) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{14}
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ReportedAttack) GetAttack() *Attack {
@@ -1241,7 +1534,7 @@ type TrafficSum struct {
 
 func (x *TrafficSum) Reset() {
 	*x = TrafficSum{}
-	mi := &file_tidegate_v1_member_proto_msgTypes[15]
+	mi := &file_tidegate_v1_member_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1253,7 +1546,7 @@ func (x *TrafficSum) String() string {
 func (*TrafficSum) ProtoMessage() {}
 
 func (x *TrafficSum) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_member_proto_msgTypes[15]
+	mi := &file_tidegate_v1_member_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1266,7 +1559,7 @@ func (x *TrafficSum) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrafficSum.ProtoReflect.Descriptor instead.
 func (*TrafficSum) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{15}
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *TrafficSum) GetMitigation() uint64 {
@@ -1306,7 +1599,7 @@ type ShareTrafficResponse struct {
 
 func (x *ShareTrafficResponse) Reset() {
 	*x = ShareTrafficResponse{}
-	mi := &file_tidegate_v1_member_proto_msgTypes[16]
+	mi := &file_tidegate_v1_member_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1318,7 +1611,7 @@ func (x *ShareTrafficResponse) String() string {
 func (*ShareTrafficResponse) ProtoMessage() {}
 
 func (x *ShareTrafficResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_member_proto_msgTypes[16]
+	mi := &file_tidegate_v1_member_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1331,7 +1624,7 @@ func (x *ShareTrafficResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareTrafficResponse.ProtoReflect.Descriptor instead.
 func (*ShareTrafficResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{16}
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ShareTrafficResponse) GetCounts() []*MitigationCount {
@@ -1356,7 +1649,7 @@ type MitigationCount struct {
 
 func (x *MitigationCount) Reset() {
 	*x = MitigationCount{}
-	mi := &file_tidegate_v1_member_proto_msgTypes[17]
+	mi := &file_tidegate_v1_member_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1368,7 +1661,7 @@ func (x *MitigationCount) String() string {
 func (*MitigationCount) ProtoMessage() {}
 
 func (x *MitigationCount) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_member_proto_msgTypes[17]
+	mi := &file_tidegate_v1_member_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1381,7 +1674,7 @@ func (x *MitigationCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MitigationCount.ProtoReflect.Descriptor instead.
 func (*MitigationCount) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{17}
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *MitigationCount) GetMitigation() uint64 {
@@ -1422,7 +1715,7 @@ type SyncCollectorsRequest struct {
 
 func (x *SyncCollectorsRequest) Reset() {
 	*x = SyncCollectorsRequest{}
-	mi := &file_tidegate_v1_member_proto_msgTypes[18]
+	mi := &file_tidegate_v1_member_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1434,7 +1727,7 @@ func (x *SyncCollectorsRequest) String() string {
 func (*SyncCollectorsRequest) ProtoMessage() {}
 
 func (x *SyncCollectorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_member_proto_msgTypes[18]
+	mi := &file_tidegate_v1_member_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1447,7 +1740,7 @@ func (x *SyncCollectorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncCollectorsRequest.ProtoReflect.Descriptor instead.
 func (*SyncCollectorsRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{18}
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SyncCollectorsRequest) GetKnown() *CollectorMemory {
@@ -1470,7 +1763,7 @@ type SyncCollectorsResponse struct {
 
 func (x *SyncCollectorsResponse) Reset() {
 	*x = SyncCollectorsResponse{}
-	mi := &file_tidegate_v1_member_proto_msgTypes[19]
+	mi := &file_tidegate_v1_member_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1482,7 +1775,7 @@ func (x *SyncCollectorsResponse) String() string {
 func (*SyncCollectorsResponse) ProtoMessage() {}
 
 func (x *SyncCollectorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_member_proto_msgTypes[19]
+	mi := &file_tidegate_v1_member_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1495,7 +1788,7 @@ func (x *SyncCollectorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncCollectorsResponse.ProtoReflect.Descriptor instead.
 func (*SyncCollectorsResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{19}
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *SyncCollectorsResponse) GetNewer() *CollectorMemory {
@@ -1540,7 +1833,7 @@ type SyncHistoryRequest struct {
 
 func (x *SyncHistoryRequest) Reset() {
 	*x = SyncHistoryRequest{}
-	mi := &file_tidegate_v1_member_proto_msgTypes[20]
+	mi := &file_tidegate_v1_member_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1552,7 +1845,7 @@ func (x *SyncHistoryRequest) String() string {
 func (*SyncHistoryRequest) ProtoMessage() {}
 
 func (x *SyncHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_member_proto_msgTypes[20]
+	mi := &file_tidegate_v1_member_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1565,7 +1858,7 @@ func (x *SyncHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncHistoryRequest.ProtoReflect.Descriptor instead.
 func (*SyncHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{20}
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SyncHistoryRequest) GetCursor() []byte {
@@ -1624,7 +1917,7 @@ type SyncHistoryResponse struct {
 
 func (x *SyncHistoryResponse) Reset() {
 	*x = SyncHistoryResponse{}
-	mi := &file_tidegate_v1_member_proto_msgTypes[21]
+	mi := &file_tidegate_v1_member_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1636,7 +1929,7 @@ func (x *SyncHistoryResponse) String() string {
 func (*SyncHistoryResponse) ProtoMessage() {}
 
 func (x *SyncHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_member_proto_msgTypes[21]
+	mi := &file_tidegate_v1_member_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1649,7 +1942,7 @@ func (x *SyncHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncHistoryResponse.ProtoReflect.Descriptor instead.
 func (*SyncHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{21}
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *SyncHistoryResponse) GetEntries() []*HistoryEntry {
@@ -1696,7 +1989,7 @@ type HistoryEntry struct {
 
 func (x *HistoryEntry) Reset() {
 	*x = HistoryEntry{}
-	mi := &file_tidegate_v1_member_proto_msgTypes[22]
+	mi := &file_tidegate_v1_member_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1708,7 +2001,7 @@ func (x *HistoryEntry) String() string {
 func (*HistoryEntry) ProtoMessage() {}
 
 func (x *HistoryEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_member_proto_msgTypes[22]
+	mi := &file_tidegate_v1_member_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1721,7 +2014,7 @@ func (x *HistoryEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryEntry.ProtoReflect.Descriptor instead.
 func (*HistoryEntry) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{22}
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *HistoryEntry) GetEntry() isHistoryEntry_Entry {
@@ -1794,7 +2087,7 @@ type MitigationHistory struct {
 
 func (x *MitigationHistory) Reset() {
 	*x = MitigationHistory{}
-	mi := &file_tidegate_v1_member_proto_msgTypes[23]
+	mi := &file_tidegate_v1_member_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1806,7 +2099,7 @@ func (x *MitigationHistory) String() string {
 func (*MitigationHistory) ProtoMessage() {}
 
 func (x *MitigationHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_member_proto_msgTypes[23]
+	mi := &file_tidegate_v1_member_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1819,7 +2112,7 @@ func (x *MitigationHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MitigationHistory.ProtoReflect.Descriptor instead.
 func (*MitigationHistory) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{23}
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *MitigationHistory) GetMitigation() uint64 {
@@ -1884,7 +2177,7 @@ type WantedRoute_Withheld struct {
 
 func (x *WantedRoute_Withheld) Reset() {
 	*x = WantedRoute_Withheld{}
-	mi := &file_tidegate_v1_member_proto_msgTypes[24]
+	mi := &file_tidegate_v1_member_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1896,7 +2189,7 @@ func (x *WantedRoute_Withheld) String() string {
 func (*WantedRoute_Withheld) ProtoMessage() {}
 
 func (x *WantedRoute_Withheld) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_member_proto_msgTypes[24]
+	mi := &file_tidegate_v1_member_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1909,7 +2202,7 @@ func (x *WantedRoute_Withheld) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WantedRoute_Withheld.ProtoReflect.Descriptor instead.
 func (*WantedRoute_Withheld) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{11, 0}
+	return file_tidegate_v1_member_proto_rawDescGZIP(), []int{16, 0}
 }
 
 func (x *WantedRoute_Withheld) GetRouter() string {
@@ -1955,6 +2248,31 @@ const file_tidegate_v1_member_proto_rawDesc = "" +
 	"\x0fcounter_sources\x18\xa3\x01 \x03(\v2\x1a.tidegate.v1.CounterSourceR\x0ecounterSources\x12\x17\n" +
 	"\x06leader\x18\xd2\x01 \x01(\tR\x06leader\x12\x13\n" +
 	"\x04term\x18\xd3\x01 \x01(\x04R\x04term\"\x14\n" +
+	"\x12GetSettingsRequest\"\x9a\x02\n" +
+	"\x13GetSettingsResponse\x12G\n" +
+	"\adigests\x18\x01 \x03(\v2-.tidegate.v1.GetSettingsResponse.DigestsEntryR\adigests\x128\n" +
+	"\treceivers\x18\x02 \x03(\v2\x1a.tidegate.v1.AlertReceiverR\treceivers\x12#\n" +
+	"\rmail_severity\x18\x03 \x01(\tR\fmailSeverity\x12\x1f\n" +
+	"\vmail_domain\x18\x04 \x01(\tR\n" +
+	"mailDomain\x1a:\n" +
+	"\fDigestsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"a\n" +
+	"\rAlertReceiver\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12\x18\n" +
+	"\aproblem\x18\x04 \x01(\tR\aproblem\"\x9d\x01\n" +
+	"\x12RelayAlertsRequest\x12\x1a\n" +
+	"\breceiver\x18\x01 \x01(\tR\breceiver\x12\x12\n" +
+	"\x04body\x18\x02 \x01(\fR\x04body\x12\x18\n" +
+	"\asubject\x18\x03 \x01(\tR\asubject\x12\x1d\n" +
+	"\n" +
+	"message_id\x18\x04 \x01(\tR\tmessageId\x12\x1e\n" +
+	"\n" +
+	"references\x18\x05 \x01(\tR\n" +
+	"references\"\x15\n" +
+	"\x13RelayAlertsResponse\"\x14\n" +
 	"\x12CheckpointsRequest\"~\n" +
 	"\x13CheckpointsResponse\x129\n" +
 	"\vcheckpoints\x18\x01 \x03(\v2\x17.tidegate.v1.CheckpointR\vcheckpoints\x12,\n" +
@@ -2104,7 +2422,7 @@ const file_tidegate_v1_member_proto_rawDesc = "" +
 	"\atraffic\x18\x04 \x01(\v2\x1f.tidegate.v1.GetTrafficResponseR\atraffic\x12\x18\n" +
 	"\aarrived\x18\x05 \x01(\x01R\aarrived\x12\x18\n" +
 	"\asampled\x18\x06 \x01(\x01R\asampled\x12\x14\n" +
-	"\x05steps\x18\a \x01(\x04R\x05steps2\xe1\x04\n" +
+	"\x05steps\x18\a \x01(\x04R\x05steps2\x85\x06\n" +
 	"\rMemberService\x12P\n" +
 	"\vLocalStatus\x12\x1f.tidegate.v1.LocalStatusRequest\x1a .tidegate.v1.LocalStatusResponse\x12P\n" +
 	"\vCheckpoints\x12\x1f.tidegate.v1.CheckpointsRequest\x1a .tidegate.v1.CheckpointsResponse\x12P\n" +
@@ -2112,7 +2430,9 @@ const file_tidegate_v1_member_proto_rawDesc = "" +
 	"\fReportCanary\x12 .tidegate.v1.ReportCanaryRequest\x1a!.tidegate.v1.ReportCanaryResponse\x12S\n" +
 	"\fWantedRoutes\x12 .tidegate.v1.WantedRoutesRequest\x1a!.tidegate.v1.WantedRoutesResponse\x12U\n" +
 	"\fShareTraffic\x12 .tidegate.v1.ShareTrafficRequest\x1a!.tidegate.v1.ShareTrafficResponse(\x01\x12Y\n" +
-	"\x0eSyncCollectors\x12\".tidegate.v1.SyncCollectorsRequest\x1a#.tidegate.v1.SyncCollectorsResponse2b\n" +
+	"\x0eSyncCollectors\x12\".tidegate.v1.SyncCollectorsRequest\x1a#.tidegate.v1.SyncCollectorsResponse\x12P\n" +
+	"\vGetSettings\x12\x1f.tidegate.v1.GetSettingsRequest\x1a .tidegate.v1.GetSettingsResponse\x12P\n" +
+	"\vRelayAlerts\x12\x1f.tidegate.v1.RelayAlertsRequest\x1a .tidegate.v1.RelayAlertsResponse2b\n" +
 	"\x0eHistoryService\x12P\n" +
 	"\vSyncHistory\x12\x1f.tidegate.v1.SyncHistoryRequest\x1a .tidegate.v1.SyncHistoryResponseB;Z9github.com/tidegate/tidegate/proto/tidegate/v1;tidegatev1b\x06proto3"
 
@@ -2128,119 +2448,131 @@ func file_tidegate_v1_member_proto_rawDescGZIP() []byte {
 	return file_tidegate_v1_member_proto_rawDescData
 }
 
-var file_tidegate_v1_member_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_tidegate_v1_member_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_tidegate_v1_member_proto_goTypes = []any{
 	(*LocalStatusRequest)(nil),     // 0: tidegate.v1.LocalStatusRequest
 	(*LocalStatusResponse)(nil),    // 1: tidegate.v1.LocalStatusResponse
-	(*CheckpointsRequest)(nil),     // 2: tidegate.v1.CheckpointsRequest
-	(*CheckpointsResponse)(nil),    // 3: tidegate.v1.CheckpointsResponse
-	(*Checkpoint)(nil),             // 4: tidegate.v1.Checkpoint
-	(*ConvictRuleRequest)(nil),     // 5: tidegate.v1.ConvictRuleRequest
-	(*ConvictRuleResponse)(nil),    // 6: tidegate.v1.ConvictRuleResponse
-	(*ReportCanaryRequest)(nil),    // 7: tidegate.v1.ReportCanaryRequest
-	(*ReportCanaryResponse)(nil),   // 8: tidegate.v1.ReportCanaryResponse
-	(*WantedRoutesRequest)(nil),    // 9: tidegate.v1.WantedRoutesRequest
-	(*WantedRoutesResponse)(nil),   // 10: tidegate.v1.WantedRoutesResponse
-	(*WantedRoute)(nil),            // 11: tidegate.v1.WantedRoute
-	(*ShareTrafficRequest)(nil),    // 12: tidegate.v1.ShareTrafficRequest
-	(*UnreachedMitigation)(nil),    // 13: tidegate.v1.UnreachedMitigation
-	(*ReportedAttack)(nil),         // 14: tidegate.v1.ReportedAttack
-	(*TrafficSum)(nil),             // 15: tidegate.v1.TrafficSum
-	(*ShareTrafficResponse)(nil),   // 16: tidegate.v1.ShareTrafficResponse
-	(*MitigationCount)(nil),        // 17: tidegate.v1.MitigationCount
-	(*SyncCollectorsRequest)(nil),  // 18: tidegate.v1.SyncCollectorsRequest
-	(*SyncCollectorsResponse)(nil), // 19: tidegate.v1.SyncCollectorsResponse
-	(*SyncHistoryRequest)(nil),     // 20: tidegate.v1.SyncHistoryRequest
-	(*SyncHistoryResponse)(nil),    // 21: tidegate.v1.SyncHistoryResponse
-	(*HistoryEntry)(nil),           // 22: tidegate.v1.HistoryEntry
-	(*MitigationHistory)(nil),      // 23: tidegate.v1.MitigationHistory
-	(*WantedRoute_Withheld)(nil),   // 24: tidegate.v1.WantedRoute.Withheld
-	nil,                            // 25: tidegate.v1.ShareTrafficRequest.IncidentsEntry
-	nil,                            // 26: tidegate.v1.ShareTrafficRequest.IncidentGroupsEntry
-	nil,                            // 27: tidegate.v1.ShareTrafficRequest.IncidentPagesEntry
-	nil,                            // 28: tidegate.v1.SyncHistoryResponse.DigestsEntry
-	(*Node)(nil),                   // 29: tidegate.v1.Node
-	(*SpeakerStatus)(nil),          // 30: tidegate.v1.SpeakerStatus
-	(*RouterReport)(nil),           // 31: tidegate.v1.RouterReport
-	(*CounterSource)(nil),          // 32: tidegate.v1.CounterSource
-	(*timestamppb.Timestamp)(nil),  // 33: google.protobuf.Timestamp
-	(*UnconfirmedSession)(nil),     // 34: tidegate.v1.UnconfirmedSession
-	(*durationpb.Duration)(nil),    // 35: google.protobuf.Duration
-	(*Attack)(nil),                 // 36: tidegate.v1.Attack
-	(*MitigationEffect)(nil),       // 37: tidegate.v1.MitigationEffect
-	(*Harm)(nil),                   // 38: tidegate.v1.Harm
-	(*Incident)(nil),               // 39: tidegate.v1.Incident
-	(VerdictKind)(0),               // 40: tidegate.v1.VerdictKind
-	(*TrafficPoint)(nil),           // 41: tidegate.v1.TrafficPoint
-	(*CollectorMemory)(nil),        // 42: tidegate.v1.CollectorMemory
-	(*ProbeMemory)(nil),            // 43: tidegate.v1.ProbeMemory
-	(*GetTrafficResponse)(nil),     // 44: tidegate.v1.GetTrafficResponse
-	(IncidentNeed)(0),              // 45: tidegate.v1.IncidentNeed
+	(*GetSettingsRequest)(nil),     // 2: tidegate.v1.GetSettingsRequest
+	(*GetSettingsResponse)(nil),    // 3: tidegate.v1.GetSettingsResponse
+	(*AlertReceiver)(nil),          // 4: tidegate.v1.AlertReceiver
+	(*RelayAlertsRequest)(nil),     // 5: tidegate.v1.RelayAlertsRequest
+	(*RelayAlertsResponse)(nil),    // 6: tidegate.v1.RelayAlertsResponse
+	(*CheckpointsRequest)(nil),     // 7: tidegate.v1.CheckpointsRequest
+	(*CheckpointsResponse)(nil),    // 8: tidegate.v1.CheckpointsResponse
+	(*Checkpoint)(nil),             // 9: tidegate.v1.Checkpoint
+	(*ConvictRuleRequest)(nil),     // 10: tidegate.v1.ConvictRuleRequest
+	(*ConvictRuleResponse)(nil),    // 11: tidegate.v1.ConvictRuleResponse
+	(*ReportCanaryRequest)(nil),    // 12: tidegate.v1.ReportCanaryRequest
+	(*ReportCanaryResponse)(nil),   // 13: tidegate.v1.ReportCanaryResponse
+	(*WantedRoutesRequest)(nil),    // 14: tidegate.v1.WantedRoutesRequest
+	(*WantedRoutesResponse)(nil),   // 15: tidegate.v1.WantedRoutesResponse
+	(*WantedRoute)(nil),            // 16: tidegate.v1.WantedRoute
+	(*ShareTrafficRequest)(nil),    // 17: tidegate.v1.ShareTrafficRequest
+	(*UnreachedMitigation)(nil),    // 18: tidegate.v1.UnreachedMitigation
+	(*ReportedAttack)(nil),         // 19: tidegate.v1.ReportedAttack
+	(*TrafficSum)(nil),             // 20: tidegate.v1.TrafficSum
+	(*ShareTrafficResponse)(nil),   // 21: tidegate.v1.ShareTrafficResponse
+	(*MitigationCount)(nil),        // 22: tidegate.v1.MitigationCount
+	(*SyncCollectorsRequest)(nil),  // 23: tidegate.v1.SyncCollectorsRequest
+	(*SyncCollectorsResponse)(nil), // 24: tidegate.v1.SyncCollectorsResponse
+	(*SyncHistoryRequest)(nil),     // 25: tidegate.v1.SyncHistoryRequest
+	(*SyncHistoryResponse)(nil),    // 26: tidegate.v1.SyncHistoryResponse
+	(*HistoryEntry)(nil),           // 27: tidegate.v1.HistoryEntry
+	(*MitigationHistory)(nil),      // 28: tidegate.v1.MitigationHistory
+	nil,                            // 29: tidegate.v1.GetSettingsResponse.DigestsEntry
+	(*WantedRoute_Withheld)(nil),   // 30: tidegate.v1.WantedRoute.Withheld
+	nil,                            // 31: tidegate.v1.ShareTrafficRequest.IncidentsEntry
+	nil,                            // 32: tidegate.v1.ShareTrafficRequest.IncidentGroupsEntry
+	nil,                            // 33: tidegate.v1.ShareTrafficRequest.IncidentPagesEntry
+	nil,                            // 34: tidegate.v1.SyncHistoryResponse.DigestsEntry
+	(*Node)(nil),                   // 35: tidegate.v1.Node
+	(*SpeakerStatus)(nil),          // 36: tidegate.v1.SpeakerStatus
+	(*RouterReport)(nil),           // 37: tidegate.v1.RouterReport
+	(*CounterSource)(nil),          // 38: tidegate.v1.CounterSource
+	(*timestamppb.Timestamp)(nil),  // 39: google.protobuf.Timestamp
+	(*UnconfirmedSession)(nil),     // 40: tidegate.v1.UnconfirmedSession
+	(*durationpb.Duration)(nil),    // 41: google.protobuf.Duration
+	(*Attack)(nil),                 // 42: tidegate.v1.Attack
+	(*MitigationEffect)(nil),       // 43: tidegate.v1.MitigationEffect
+	(*Harm)(nil),                   // 44: tidegate.v1.Harm
+	(*Incident)(nil),               // 45: tidegate.v1.Incident
+	(VerdictKind)(0),               // 46: tidegate.v1.VerdictKind
+	(*TrafficPoint)(nil),           // 47: tidegate.v1.TrafficPoint
+	(*CollectorMemory)(nil),        // 48: tidegate.v1.CollectorMemory
+	(*ProbeMemory)(nil),            // 49: tidegate.v1.ProbeMemory
+	(*GetTrafficResponse)(nil),     // 50: tidegate.v1.GetTrafficResponse
+	(IncidentNeed)(0),              // 51: tidegate.v1.IncidentNeed
 }
 var file_tidegate_v1_member_proto_depIdxs = []int32{
-	29, // 0: tidegate.v1.LocalStatusResponse.node:type_name -> tidegate.v1.Node
-	30, // 1: tidegate.v1.LocalStatusResponse.speaker:type_name -> tidegate.v1.SpeakerStatus
-	31, // 2: tidegate.v1.LocalStatusResponse.evidence:type_name -> tidegate.v1.RouterReport
-	31, // 3: tidegate.v1.LocalStatusResponse.incomplete_evidence:type_name -> tidegate.v1.RouterReport
-	32, // 4: tidegate.v1.LocalStatusResponse.counter_sources:type_name -> tidegate.v1.CounterSource
-	4,  // 5: tidegate.v1.CheckpointsResponse.checkpoints:type_name -> tidegate.v1.Checkpoint
-	33, // 6: tidegate.v1.CheckpointsResponse.now:type_name -> google.protobuf.Timestamp
-	34, // 7: tidegate.v1.WantedRoutesRequest.unconfirmed:type_name -> tidegate.v1.UnconfirmedSession
-	11, // 8: tidegate.v1.WantedRoutesResponse.routes:type_name -> tidegate.v1.WantedRoute
-	35, // 9: tidegate.v1.WantedRoute.remaining:type_name -> google.protobuf.Duration
-	24, // 10: tidegate.v1.WantedRoute.withheld:type_name -> tidegate.v1.WantedRoute.Withheld
-	33, // 11: tidegate.v1.ShareTrafficRequest.at:type_name -> google.protobuf.Timestamp
-	14, // 12: tidegate.v1.ShareTrafficRequest.attacks:type_name -> tidegate.v1.ReportedAttack
-	36, // 13: tidegate.v1.ShareTrafficRequest.ended:type_name -> tidegate.v1.Attack
-	15, // 14: tidegate.v1.ShareTrafficRequest.sums:type_name -> tidegate.v1.TrafficSum
-	13, // 15: tidegate.v1.ShareTrafficRequest.unreached:type_name -> tidegate.v1.UnreachedMitigation
-	37, // 16: tidegate.v1.ShareTrafficRequest.effects:type_name -> tidegate.v1.MitigationEffect
-	25, // 17: tidegate.v1.ShareTrafficRequest.incidents:type_name -> tidegate.v1.ShareTrafficRequest.IncidentsEntry
-	38, // 18: tidegate.v1.ShareTrafficRequest.harmed:type_name -> tidegate.v1.Harm
-	26, // 19: tidegate.v1.ShareTrafficRequest.incident_groups:type_name -> tidegate.v1.ShareTrafficRequest.IncidentGroupsEntry
-	13, // 20: tidegate.v1.ShareTrafficRequest.lacking:type_name -> tidegate.v1.UnreachedMitigation
-	27, // 21: tidegate.v1.ShareTrafficRequest.incident_pages:type_name -> tidegate.v1.ShareTrafficRequest.IncidentPagesEntry
-	39, // 22: tidegate.v1.ShareTrafficRequest.circuits:type_name -> tidegate.v1.Incident
-	39, // 23: tidegate.v1.ShareTrafficRequest.records:type_name -> tidegate.v1.Incident
-	33, // 24: tidegate.v1.UnreachedMitigation.since:type_name -> google.protobuf.Timestamp
-	36, // 25: tidegate.v1.ReportedAttack.attack:type_name -> tidegate.v1.Attack
-	40, // 26: tidegate.v1.ReportedAttack.verdict:type_name -> tidegate.v1.VerdictKind
-	33, // 27: tidegate.v1.ReportedAttack.measured:type_name -> google.protobuf.Timestamp
-	41, // 28: tidegate.v1.TrafficSum.point:type_name -> tidegate.v1.TrafficPoint
-	17, // 29: tidegate.v1.ShareTrafficResponse.counts:type_name -> tidegate.v1.MitigationCount
-	42, // 30: tidegate.v1.SyncCollectorsRequest.known:type_name -> tidegate.v1.CollectorMemory
-	42, // 31: tidegate.v1.SyncCollectorsResponse.newer:type_name -> tidegate.v1.CollectorMemory
-	43, // 32: tidegate.v1.SyncCollectorsResponse.probes:type_name -> tidegate.v1.ProbeMemory
-	33, // 33: tidegate.v1.SyncHistoryRequest.since:type_name -> google.protobuf.Timestamp
-	22, // 34: tidegate.v1.SyncHistoryResponse.entries:type_name -> tidegate.v1.HistoryEntry
-	28, // 35: tidegate.v1.SyncHistoryResponse.digests:type_name -> tidegate.v1.SyncHistoryResponse.DigestsEntry
-	39, // 36: tidegate.v1.HistoryEntry.incident:type_name -> tidegate.v1.Incident
-	23, // 37: tidegate.v1.HistoryEntry.mitigation:type_name -> tidegate.v1.MitigationHistory
-	33, // 38: tidegate.v1.MitigationHistory.created:type_name -> google.protobuf.Timestamp
-	33, // 39: tidegate.v1.MitigationHistory.last:type_name -> google.protobuf.Timestamp
-	44, // 40: tidegate.v1.MitigationHistory.traffic:type_name -> tidegate.v1.GetTrafficResponse
-	45, // 41: tidegate.v1.ShareTrafficRequest.IncidentPagesEntry.value:type_name -> tidegate.v1.IncidentNeed
-	0,  // 42: tidegate.v1.MemberService.LocalStatus:input_type -> tidegate.v1.LocalStatusRequest
-	2,  // 43: tidegate.v1.MemberService.Checkpoints:input_type -> tidegate.v1.CheckpointsRequest
-	5,  // 44: tidegate.v1.MemberService.ConvictRule:input_type -> tidegate.v1.ConvictRuleRequest
-	7,  // 45: tidegate.v1.MemberService.ReportCanary:input_type -> tidegate.v1.ReportCanaryRequest
-	9,  // 46: tidegate.v1.MemberService.WantedRoutes:input_type -> tidegate.v1.WantedRoutesRequest
-	12, // 47: tidegate.v1.MemberService.ShareTraffic:input_type -> tidegate.v1.ShareTrafficRequest
-	18, // 48: tidegate.v1.MemberService.SyncCollectors:input_type -> tidegate.v1.SyncCollectorsRequest
-	20, // 49: tidegate.v1.HistoryService.SyncHistory:input_type -> tidegate.v1.SyncHistoryRequest
-	1,  // 50: tidegate.v1.MemberService.LocalStatus:output_type -> tidegate.v1.LocalStatusResponse
-	3,  // 51: tidegate.v1.MemberService.Checkpoints:output_type -> tidegate.v1.CheckpointsResponse
-	6,  // 52: tidegate.v1.MemberService.ConvictRule:output_type -> tidegate.v1.ConvictRuleResponse
-	8,  // 53: tidegate.v1.MemberService.ReportCanary:output_type -> tidegate.v1.ReportCanaryResponse
-	10, // 54: tidegate.v1.MemberService.WantedRoutes:output_type -> tidegate.v1.WantedRoutesResponse
-	16, // 55: tidegate.v1.MemberService.ShareTraffic:output_type -> tidegate.v1.ShareTrafficResponse
-	19, // 56: tidegate.v1.MemberService.SyncCollectors:output_type -> tidegate.v1.SyncCollectorsResponse
-	21, // 57: tidegate.v1.HistoryService.SyncHistory:output_type -> tidegate.v1.SyncHistoryResponse
-	50, // [50:58] is the sub-list for method output_type
-	42, // [42:50] is the sub-list for method input_type
-	42, // [42:42] is the sub-list for extension type_name
-	42, // [42:42] is the sub-list for extension extendee
-	0,  // [0:42] is the sub-list for field type_name
+	35, // 0: tidegate.v1.LocalStatusResponse.node:type_name -> tidegate.v1.Node
+	36, // 1: tidegate.v1.LocalStatusResponse.speaker:type_name -> tidegate.v1.SpeakerStatus
+	37, // 2: tidegate.v1.LocalStatusResponse.evidence:type_name -> tidegate.v1.RouterReport
+	37, // 3: tidegate.v1.LocalStatusResponse.incomplete_evidence:type_name -> tidegate.v1.RouterReport
+	38, // 4: tidegate.v1.LocalStatusResponse.counter_sources:type_name -> tidegate.v1.CounterSource
+	29, // 5: tidegate.v1.GetSettingsResponse.digests:type_name -> tidegate.v1.GetSettingsResponse.DigestsEntry
+	4,  // 6: tidegate.v1.GetSettingsResponse.receivers:type_name -> tidegate.v1.AlertReceiver
+	9,  // 7: tidegate.v1.CheckpointsResponse.checkpoints:type_name -> tidegate.v1.Checkpoint
+	39, // 8: tidegate.v1.CheckpointsResponse.now:type_name -> google.protobuf.Timestamp
+	40, // 9: tidegate.v1.WantedRoutesRequest.unconfirmed:type_name -> tidegate.v1.UnconfirmedSession
+	16, // 10: tidegate.v1.WantedRoutesResponse.routes:type_name -> tidegate.v1.WantedRoute
+	41, // 11: tidegate.v1.WantedRoute.remaining:type_name -> google.protobuf.Duration
+	30, // 12: tidegate.v1.WantedRoute.withheld:type_name -> tidegate.v1.WantedRoute.Withheld
+	39, // 13: tidegate.v1.ShareTrafficRequest.at:type_name -> google.protobuf.Timestamp
+	19, // 14: tidegate.v1.ShareTrafficRequest.attacks:type_name -> tidegate.v1.ReportedAttack
+	42, // 15: tidegate.v1.ShareTrafficRequest.ended:type_name -> tidegate.v1.Attack
+	20, // 16: tidegate.v1.ShareTrafficRequest.sums:type_name -> tidegate.v1.TrafficSum
+	18, // 17: tidegate.v1.ShareTrafficRequest.unreached:type_name -> tidegate.v1.UnreachedMitigation
+	43, // 18: tidegate.v1.ShareTrafficRequest.effects:type_name -> tidegate.v1.MitigationEffect
+	31, // 19: tidegate.v1.ShareTrafficRequest.incidents:type_name -> tidegate.v1.ShareTrafficRequest.IncidentsEntry
+	44, // 20: tidegate.v1.ShareTrafficRequest.harmed:type_name -> tidegate.v1.Harm
+	32, // 21: tidegate.v1.ShareTrafficRequest.incident_groups:type_name -> tidegate.v1.ShareTrafficRequest.IncidentGroupsEntry
+	18, // 22: tidegate.v1.ShareTrafficRequest.lacking:type_name -> tidegate.v1.UnreachedMitigation
+	33, // 23: tidegate.v1.ShareTrafficRequest.incident_pages:type_name -> tidegate.v1.ShareTrafficRequest.IncidentPagesEntry
+	45, // 24: tidegate.v1.ShareTrafficRequest.circuits:type_name -> tidegate.v1.Incident
+	45, // 25: tidegate.v1.ShareTrafficRequest.records:type_name -> tidegate.v1.Incident
+	39, // 26: tidegate.v1.UnreachedMitigation.since:type_name -> google.protobuf.Timestamp
+	42, // 27: tidegate.v1.ReportedAttack.attack:type_name -> tidegate.v1.Attack
+	46, // 28: tidegate.v1.ReportedAttack.verdict:type_name -> tidegate.v1.VerdictKind
+	39, // 29: tidegate.v1.ReportedAttack.measured:type_name -> google.protobuf.Timestamp
+	47, // 30: tidegate.v1.TrafficSum.point:type_name -> tidegate.v1.TrafficPoint
+	22, // 31: tidegate.v1.ShareTrafficResponse.counts:type_name -> tidegate.v1.MitigationCount
+	48, // 32: tidegate.v1.SyncCollectorsRequest.known:type_name -> tidegate.v1.CollectorMemory
+	48, // 33: tidegate.v1.SyncCollectorsResponse.newer:type_name -> tidegate.v1.CollectorMemory
+	49, // 34: tidegate.v1.SyncCollectorsResponse.probes:type_name -> tidegate.v1.ProbeMemory
+	39, // 35: tidegate.v1.SyncHistoryRequest.since:type_name -> google.protobuf.Timestamp
+	27, // 36: tidegate.v1.SyncHistoryResponse.entries:type_name -> tidegate.v1.HistoryEntry
+	34, // 37: tidegate.v1.SyncHistoryResponse.digests:type_name -> tidegate.v1.SyncHistoryResponse.DigestsEntry
+	45, // 38: tidegate.v1.HistoryEntry.incident:type_name -> tidegate.v1.Incident
+	28, // 39: tidegate.v1.HistoryEntry.mitigation:type_name -> tidegate.v1.MitigationHistory
+	39, // 40: tidegate.v1.MitigationHistory.created:type_name -> google.protobuf.Timestamp
+	39, // 41: tidegate.v1.MitigationHistory.last:type_name -> google.protobuf.Timestamp
+	50, // 42: tidegate.v1.MitigationHistory.traffic:type_name -> tidegate.v1.GetTrafficResponse
+	51, // 43: tidegate.v1.ShareTrafficRequest.IncidentPagesEntry.value:type_name -> tidegate.v1.IncidentNeed
+	0,  // 44: tidegate.v1.MemberService.LocalStatus:input_type -> tidegate.v1.LocalStatusRequest
+	7,  // 45: tidegate.v1.MemberService.Checkpoints:input_type -> tidegate.v1.CheckpointsRequest
+	10, // 46: tidegate.v1.MemberService.ConvictRule:input_type -> tidegate.v1.ConvictRuleRequest
+	12, // 47: tidegate.v1.MemberService.ReportCanary:input_type -> tidegate.v1.ReportCanaryRequest
+	14, // 48: tidegate.v1.MemberService.WantedRoutes:input_type -> tidegate.v1.WantedRoutesRequest
+	17, // 49: tidegate.v1.MemberService.ShareTraffic:input_type -> tidegate.v1.ShareTrafficRequest
+	23, // 50: tidegate.v1.MemberService.SyncCollectors:input_type -> tidegate.v1.SyncCollectorsRequest
+	2,  // 51: tidegate.v1.MemberService.GetSettings:input_type -> tidegate.v1.GetSettingsRequest
+	5,  // 52: tidegate.v1.MemberService.RelayAlerts:input_type -> tidegate.v1.RelayAlertsRequest
+	25, // 53: tidegate.v1.HistoryService.SyncHistory:input_type -> tidegate.v1.SyncHistoryRequest
+	1,  // 54: tidegate.v1.MemberService.LocalStatus:output_type -> tidegate.v1.LocalStatusResponse
+	8,  // 55: tidegate.v1.MemberService.Checkpoints:output_type -> tidegate.v1.CheckpointsResponse
+	11, // 56: tidegate.v1.MemberService.ConvictRule:output_type -> tidegate.v1.ConvictRuleResponse
+	13, // 57: tidegate.v1.MemberService.ReportCanary:output_type -> tidegate.v1.ReportCanaryResponse
+	15, // 58: tidegate.v1.MemberService.WantedRoutes:output_type -> tidegate.v1.WantedRoutesResponse
+	21, // 59: tidegate.v1.MemberService.ShareTraffic:output_type -> tidegate.v1.ShareTrafficResponse
+	24, // 60: tidegate.v1.MemberService.SyncCollectors:output_type -> tidegate.v1.SyncCollectorsResponse
+	3,  // 61: tidegate.v1.MemberService.GetSettings:output_type -> tidegate.v1.GetSettingsResponse
+	6,  // 62: tidegate.v1.MemberService.RelayAlerts:output_type -> tidegate.v1.RelayAlertsResponse
+	26, // 63: tidegate.v1.HistoryService.SyncHistory:output_type -> tidegate.v1.SyncHistoryResponse
+	54, // [54:64] is the sub-list for method output_type
+	44, // [44:54] is the sub-list for method input_type
+	44, // [44:44] is the sub-list for extension type_name
+	44, // [44:44] is the sub-list for extension extendee
+	0,  // [0:44] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_member_proto_init() }
@@ -2255,7 +2587,7 @@ func file_tidegate_v1_member_proto_init() {
 	file_tidegate_v1_probe_proto_init()
 	file_tidegate_v1_rule_proto_init()
 	file_tidegate_v1_traffic_proto_init()
-	file_tidegate_v1_member_proto_msgTypes[22].OneofWrappers = []any{
+	file_tidegate_v1_member_proto_msgTypes[27].OneofWrappers = []any{
 		(*HistoryEntry_Incident)(nil),
 		(*HistoryEntry_Mitigation)(nil),
 	}
@@ -2265,7 +2597,7 @@ func file_tidegate_v1_member_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidegate_v1_member_proto_rawDesc), len(file_tidegate_v1_member_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   29,
+			NumMessages:   35,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -26,6 +26,8 @@ const (
 	MemberService_WantedRoutes_FullMethodName   = "/tidegate.v1.MemberService/WantedRoutes"
 	MemberService_ShareTraffic_FullMethodName   = "/tidegate.v1.MemberService/ShareTraffic"
 	MemberService_SyncCollectors_FullMethodName = "/tidegate.v1.MemberService/SyncCollectors"
+	MemberService_GetSettings_FullMethodName    = "/tidegate.v1.MemberService/GetSettings"
+	MemberService_RelayAlerts_FullMethodName    = "/tidegate.v1.MemberService/RelayAlerts"
 )
 
 // MemberServiceClient is the client API for MemberService service.
@@ -50,6 +52,10 @@ type MemberServiceClient interface {
 	ShareTraffic(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[ShareTrafficRequest, ShareTrafficResponse], error)
 	// SyncCollectors returns what the answering node knows of collectors, and the caller does not.
 	SyncCollectors(ctx context.Context, in *SyncCollectorsRequest, opts ...grpc.CallOption) (*SyncCollectorsResponse, error)
+	// GetSettings describes those settings of the answering node that must be equal on all nodes.
+	GetSettings(ctx context.Context, in *GetSettingsRequest, opts ...grpc.CallOption) (*GetSettingsResponse, error)
+	// RelayAlerts makes the answering node deliver to one of its own alert receivers, for a caller that cannot.
+	RelayAlerts(ctx context.Context, in *RelayAlertsRequest, opts ...grpc.CallOption) (*RelayAlertsResponse, error)
 }
 
 type memberServiceClient struct {
@@ -133,6 +139,26 @@ func (c *memberServiceClient) SyncCollectors(ctx context.Context, in *SyncCollec
 	return out, nil
 }
 
+func (c *memberServiceClient) GetSettings(ctx context.Context, in *GetSettingsRequest, opts ...grpc.CallOption) (*GetSettingsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetSettingsResponse)
+	err := c.cc.Invoke(ctx, MemberService_GetSettings_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *memberServiceClient) RelayAlerts(ctx context.Context, in *RelayAlertsRequest, opts ...grpc.CallOption) (*RelayAlertsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RelayAlertsResponse)
+	err := c.cc.Invoke(ctx, MemberService_RelayAlerts_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // MemberServiceServer is the server API for MemberService service.
 // All implementations must embed UnimplementedMemberServiceServer
 // for forward compatibility.
@@ -155,6 +181,10 @@ type MemberServiceServer interface {
 	ShareTraffic(grpc.ClientStreamingServer[ShareTrafficRequest, ShareTrafficResponse]) error
 	// SyncCollectors returns what the answering node knows of collectors, and the caller does not.
 	SyncCollectors(context.Context, *SyncCollectorsRequest) (*SyncCollectorsResponse, error)
+	// GetSettings describes those settings of the answering node that must be equal on all nodes.
+	GetSettings(context.Context, *GetSettingsRequest) (*GetSettingsResponse, error)
+	// RelayAlerts makes the answering node deliver to one of its own alert receivers, for a caller that cannot.
+	RelayAlerts(context.Context, *RelayAlertsRequest) (*RelayAlertsResponse, error)
 	mustEmbedUnimplementedMemberServiceServer()
 }
 
@@ -185,6 +215,12 @@ func (UnimplementedMemberServiceServer) ShareTraffic(grpc.ClientStreamingServer[
 }
 func (UnimplementedMemberServiceServer) SyncCollectors(context.Context, *SyncCollectorsRequest) (*SyncCollectorsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SyncCollectors not implemented")
+}
+func (UnimplementedMemberServiceServer) GetSettings(context.Context, *GetSettingsRequest) (*GetSettingsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetSettings not implemented")
+}
+func (UnimplementedMemberServiceServer) RelayAlerts(context.Context, *RelayAlertsRequest) (*RelayAlertsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RelayAlerts not implemented")
 }
 func (UnimplementedMemberServiceServer) mustEmbedUnimplementedMemberServiceServer() {}
 func (UnimplementedMemberServiceServer) testEmbeddedByValue()                       {}
@@ -322,6 +358,42 @@ func _MemberService_SyncCollectors_Handler(srv interface{}, ctx context.Context,
 	return interceptor(ctx, in, info, handler)
 }
 
+func _MemberService_GetSettings_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetSettingsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MemberServiceServer).GetSettings(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: MemberService_GetSettings_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MemberServiceServer).GetSettings(ctx, req.(*GetSettingsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _MemberService_RelayAlerts_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RelayAlertsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MemberServiceServer).RelayAlerts(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: MemberService_RelayAlerts_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MemberServiceServer).RelayAlerts(ctx, req.(*RelayAlertsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // MemberService_ServiceDesc is the grpc.ServiceDesc for MemberService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -352,6 +424,14 @@ var MemberService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "SyncCollectors",
 			Handler:    _MemberService_SyncCollectors_Handler,
+		},
+		{
+			MethodName: "GetSettings",
+			Handler:    _MemberService_GetSettings_Handler,
+		},
+		{
+			MethodName: "RelayAlerts",
+			Handler:    _MemberService_RelayAlerts_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{
