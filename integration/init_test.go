@@ -24,6 +24,10 @@ type initLab struct {
 	admin   *cli
 }
 
+// noProbes is the flag for every node of `tidegate init` that runs in the host's network, where
+// probes of the inventory's links would leave the machine.
+const noProbes = "--probes=false"
+
 // ownLoopback returns a loopback address derived from the process ID, which no other test run uses.
 // Nodes created by `tidegate init` need one because they listen on the default ports.
 func ownLoopback(node byte) string {
@@ -99,7 +103,7 @@ func (b *initLab) waitAnnounced(nodes int) {
 func TestInit(t *testing.T) {
 	t.Parallel()
 	b := newInitLab(t)
-	_, next := b.tidegate("init", "--dir", b.dir, "--name", "n1", "--asn", "65001", "--address", ownLoopback(1))
+	_, next := b.tidegate("init", "--dir", b.dir, "--name", "n1", "--asn", "65001", "--address", ownLoopback(1), noProbes)
 	// The suggested commands are, in order: the one that starts the node, a client command with the
 	// server address at index 1 and the TLS directory at index 3, and the one that signs in.
 	if len(next) != 3 {
@@ -124,7 +128,7 @@ func TestFromOneNodeToThree(t *testing.T) {
 		more []string                          // further arguments for init
 	}{
 		{"made by init", func(b *initLab) *routers.Process {
-			_, next := b.tidegate("init", "--dir", b.dir, "--name", "n1", "--asn", "65001", "--address", ownLoopback(11))
+			_, next := b.tidegate("init", "--dir", b.dir, "--name", "n1", "--asn", "65001", "--address", ownLoopback(11), noProbes)
 			b.admin = &cli{t: b.t, lab: b.lab, servers: []string{next[1][1]}, tlsDir: next[1][3]}
 			return b.serve("n1", next[0]...)
 		}, nil},

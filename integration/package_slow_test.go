@@ -188,7 +188,7 @@ func TestRPMInstallUpgradeAndErase(t *testing.T) {
 	}
 	first, second := m.buildPackage("rpm", "0.1.0"), m.buildPackage("rpm", "0.1.1")
 	rpm("tidegate init", "--install", first)
-	m.mustRun("tidegate", "init", "--name", "n1", "--asn", "65001", "--address", "127.0.0.1", "--port", strings.TrimPrefix(freePort(t), "127.0.0.1:"))
+	m.mustRun("tidegate", "init", noProbes, "--name", "n1", "--asn", "65001", "--address", "127.0.0.1", "--port", strings.TrimPrefix(freePort(t), "127.0.0.1:"))
 	m.mustRun(strings.Fields(startCommand)...)
 	before := m.unitProperty("tidegate", "MainPID")
 	rpm("nothing was restarted", "--upgrade", second)

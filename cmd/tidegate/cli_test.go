@@ -466,7 +466,7 @@ func TestCommandsWithoutCluster(t *testing.T) {
 		{"check", []string{"check", "--config", good}, 0, "ok  data_dir", ""},
 		{"serve without the file", []string{"serve", "--config", filepath.Join(dir, "nope")}, 2, "", "there is no such file"},
 		{"pki init", []string{"pki", "init", "--dir", filepath.Join(dir, "pki"), "--cluster", "demo"}, 0, "CA of cluster demo", ""},
-		{"pki init again", []string{"pki", "init", "--dir", filepath.Join(dir, "pki")}, 2, "", "file already exists"},
+		{"pki init of another cluster", []string{"pki", "init", "--dir", filepath.Join(dir, "pki")}, 2, "", "holds the CA of"},
 		{"pki issue", []string{"pki", "issue", "operator/alice", "--dir", filepath.Join(dir, "pki"), "--out", filepath.Join(dir, "alice")}, 0, "Certificate of operator/alice in cluster demo", ""},
 		{"pki renew", []string{"pki", "renew", filepath.Join(dir, "alice"), "--dir", filepath.Join(dir, "pki")}, 0, "Certificate of operator/alice in cluster demo was renewed", ""},
 		{"pki renew without a certificate", []string{"pki", "renew", dir, "--dir", filepath.Join(dir, "pki")}, 2, "", "cannot renew"},

@@ -57,13 +57,14 @@ func TestInitSetsUpDetectionAndBadFlagsAreRejected(t *testing.T) {
 }
 
 // TestCollectorAddedLaterServesTLS checks that when "tidegate init" adds a flow collector to an
-// existing node, it configures the collector to answer queries over TLS.
+// existing node, it makes the collector the node's flow store, which answers queries over TLS.
 func TestCollectorAddedLaterServesTLS(t *testing.T) {
 	dir := t.TempDir()
 	runInit(t, "--dir", dir, "--name", "n1", "--asn", "65001", "--address", "127.98.1.1")
 	_, stdout, stderr := runInit(t, "--dir", dir, "--exporter", "127.0.0.0/24")
 	options, _ := os.ReadFile(filepath.Join(dir, "flows.env"))
-	if !strings.Contains(stdout, "https://127.98.1.1:7490") || !strings.Contains(string(options), "--answer-tls") {
-		t.Errorf("init --exporter: want https://127.98.1.1:7490 on stdout and --answer-tls in flows.env\nstdout: %s\nstderr: %s\nflows.env: %s", stdout, stderr, options)
+	config, _ := os.ReadFile(filepath.Join(dir, "node.yaml"))
+	if !strings.Contains(string(config), `flows: {collector: {url: "https://127.98.1.1:7490"}}`) || !strings.Contains(string(options), "--answer-tls") {
+		t.Errorf("init --exporter: want https://127.98.1.1:7490 in node.yaml and --answer-tls in flows.env\nstdout: %s\nstderr: %s\nflows.env: %s", stdout, stderr, options)
 	}
 }

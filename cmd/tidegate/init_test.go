@@ -12,7 +12,7 @@ import (
 // white space in stderr, because the line breaks depend on the length of temporary paths.
 func runInit(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
-	code, stdout, stderr = (&shell{t: t}).run("", "", append([]string{"init"}, args...)...)
+	code, stdout, stderr = (&shell{t: t}).run("", "", append([]string{"init", "--probes=false"}, args...)...)
 	return code, stdout, strings.Join(strings.Fields(stderr), " ")
 }
 
@@ -68,8 +68,8 @@ func TestInitRejectsMissingAndInvalidFlags(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if code, _, stderr := runInit(t, with("--dir", dir)...); code != 2 || !strings.Contains(stderr, "node n1 exists") || !strings.Contains(stderr, "--member ADDRESS") {
-			t.Errorf("second init: exit code %d, stderr %q; want 2 and an error that node n1 exists and suggests --member", code, stderr)
+		if code, _, stderr := runInit(t, with("--dir", dir, "--address", "127.98.0.9")...); code != 2 || !strings.Contains(stderr, "node n1 exists") || !strings.Contains(stderr, "--member ADDRESS") {
+			t.Errorf("init with another address: exit code %d, stderr %q; want 2 and an error that node n1 exists and suggests --member", code, stderr)
 		}
 		if code, _, stderr := runInit(t, with("--dir", dir, "--asn", "65002")...); code != 2 || !strings.Contains(stderr, `"65002" differs from the value in`) {
 			t.Errorf("init with another AS: exit code %d, stderr %q; want 2 and an error about 65002", code, stderr)

@@ -48,7 +48,7 @@ func TestOldInitFilesStartNodeAndCollector(t *testing.T) {
 		}
 		address := b.initAddress(1)
 		n := &node{t: t, dir: t.TempDir(), api: address + ":7400", http: address + ":7401"}
-		n.mustRunCLI(now, "admin", "init --dir . --name n1 --asn 65001 --exporter 127.0.0.1 --address "+address)
+		n.mustRunCLI(now, "admin", "init --dir . --name n1 --asn 65001 --probes=false --exporter 127.0.0.1 --address "+address)
 		n.writeFile("node.yaml", b.read(t, "config", "single", "node.yaml"))
 		n.start(now, "serve", "--config", "node.yaml")
 		n.awaitStatusOK("/readyz")

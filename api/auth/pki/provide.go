@@ -1,11 +1,13 @@
 package pki
 
 import (
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/tidegate/tidegate/api/auth"
@@ -53,6 +55,24 @@ func Provide(dir, cluster string, holders ...Holder) error {
 		}
 	}
 	return nil
+}
+
+// HasEquivalent reports whether dir holds a valid certificate of this CA, with its key, for the same
+// identity and hosts as the one in b. If sameLifetime is true, their lifetimes must be equal too.
+func (ca *CA) HasEquivalent(dir string, b *Bundle, sameLifetime bool) bool {
+	wanted, err := parseCert(b.Cert)
+	if err != nil {
+		return false
+	}
+	pair, _, _, _, err := auth.FilesIn(dir).Load()
+	if err != nil || pair.Leaf.CheckSignatureFrom(ca.Cert) != nil || time.Now().After(pair.Leaf.NotAfter) {
+		return false
+	}
+	lifetime := func(c *x509.Certificate) time.Duration { return c.NotAfter.Sub(c.NotBefore).Round(time.Minute) }
+	hosts := func(c *x509.Certificate) []string { return slices.Sorted(slices.Values(hostsOf(c))) }
+	old := pair.Leaf
+	return old.Subject.CommonName == wanted.Subject.CommonName && slices.Equal(hosts(old), hosts(wanted)) &&
+		(!sameLifetime || lifetime(old) == lifetime(wanted))
 }
 
 // shouldKeepCertificate reports whether the holder's directory has a certificate that Provide must

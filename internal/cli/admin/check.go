@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -17,16 +18,20 @@ import (
 // CheckCommand returns the command "tidegate check".
 func CheckCommand(a *cli.App) *cobra.Command {
 	var file string
+	var offline bool
 	c := a.NewCommand("check --config FILE", "check a config file, certificates, directory and addresses",
-		"Checks a config file and the local resources that it refers to, and queries the flow store.\nIt does not start the node.",
+		"Checks a config file and the local resources that it refers to, and queries the flow store.\nIt does not start the node. With --offline, it validates only the file, as in CI.",
 		cli.ExactArgs(),
 		func(ctx context.Context, p *output.Printer, _ []string) error {
 			cfg, err := cli.ReadNodeConfig(file)
 			if err != nil {
 				return err
 			}
-			found := append(node.Check(cfg, a.Now()), node.CheckFlows(ctx, cfg, a.Now())...)
-			found = append(found, configure.CheckImportTimer(file)...)
+			found := node.CheckOffline(cfg)
+			if !offline {
+				found = append(node.Check(cfg, a.Now()), node.CheckFlows(ctx, cfg, a.Now())...)
+				found = append(found, configure.CheckImportTimer(file)...)
+			}
 			var rows []output.Finding
 			for _, f := range found {
 				rows = append(rows, output.Finding{Grade: string(f.Grade), What: f.What, Text: f.Text})
@@ -35,10 +40,14 @@ func CheckCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 			if slices.ContainsFunc(found, func(f node.Finding) bool { return f.Grade == node.Bad }) {
+				if own, err := netip.ParseAddrPort(cfg.API); err == nil && node.CheckAddress(own.Addr()) != nil {
+					a.PrintNotice("to validate the file of another machine, add --offline")
+				}
 				return cli.MarkErrorAsPrinted(&client.UsageError{Text: fmt.Sprintf("config file %s did not pass all checks", file)})
 			}
 			return nil
 		})
 	cli.AddConfigFlag(c, &file)
+	c.Flags().BoolVar(&offline, "offline", false, "validate the file without looking at this machine")
 	return c
 }

@@ -111,9 +111,9 @@ func newWriteCommand(a *cli.App, use, short, long string, args cobra.PositionalA
 func clusterJoinCommand(a *cli.App) *cobra.Command {
 	return newWriteCommand(a, "join NAME ADDRESS --reason TEXT", "add a running node to the cluster",
 		`ADDRESS is the host:port at which the other nodes reach the new node's gRPC API. The node must
-already be running, with join: true in the cluster section of its config file. It receives the state
-and immediately announces the same rules as the other nodes. It becomes a voter once it has been in
-sync for ten seconds.
+already be running without data, from a config file that lists the other members too. It receives the
+state and immediately announces the same rules as the other nodes. It becomes a voter once it has been
+in sync for ten seconds. For a node that is already a member, the command changes nothing.
 
   tidegate cluster join n4 192.0.2.4:7400 --reason "a fourth site"`, cli.ExactArgs("NAME", "ADDRESS"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string, id, reason string) error {
@@ -168,8 +168,9 @@ that supports the new cluster level. After finalizing, you cannot downgrade to t
 }
 
 const testAlertLong = `The leader sends the alert TidegateTest to every Alertmanager, webhook and staff
-address in its config file. The alert resolves after two minutes. The exit code is 1
-unless all receivers accept it. With --severity page, it pages the on-call engineer.`
+address in the config file of any node. The alert resolves after two minutes. The exit
+code is 1 unless all receivers accept it. With --severity page, it pages the on-call
+engineer.`
 
 func clusterTestAlertCommand(a *cli.App) *cobra.Command {
 	var severity string

@@ -26,6 +26,7 @@ func InitCommand(a *cli.App) *cobra.Command {
 	plan := &newnode.ClusterSpec{}
 	var c *cobra.Command
 	var exporters []string
+	var settings string
 	c = a.NewCommand("init", "create the config files and certificates for new nodes",
 		`Creates a new node's config file and certificate, and an admin certificate for you. It prompts for
 values that are not given as flags, and prints the commands to run next.
@@ -38,8 +39,16 @@ creates additional nodes that join that node's cluster:
   tidegate init --member 192.0.2.2 --member 192.0.2.3
 
 With --exporter, it also sets up attack detection from those routers' flows, for a new or an existing
-node. It never overwrites a file. With --member, it adds the new nodes and join: true to an existing
-config file, which keeps that node from starting a second cluster if it loses its data.`, cli.ExactArgs(),
+node, and makes the collector the node's flow store unless it has one. New members get the existing
+node's alerts, mail, flow store, SNMP settings and secrets. With --member, it adds the new nodes and
+join: true to an existing config file, which keeps that node from starting a second cluster if it
+loses its data. A repeated command changes nothing.
+
+With --deploy, it runs on any machine, and writes one directory for each node, which is that node's
+/etc/tidegate. It updates them when the flags or the --settings change:
+
+  tidegate init --deploy --dir site --settings settings.yaml --name n1 --asn 65001 \
+    --address 192.0.2.1 --member n2=192.0.2.2,n3=192.0.2.3`, cli.ExactArgs(),
 		func(_ context.Context, p *output.Printer, _ []string) (err error) {
 			if plan.Exporters, err = daemon.ParseExporterPrefixes("--exporter", exporters); err == nil {
 				err = daemon.RejectWildcardExporters("--exporter", plan.Exporters)
@@ -47,7 +56,10 @@ config file, which keeps that node from starting a second cluster if it loses it
 			if err != nil {
 				return err
 			}
-			return initNodes(a, c, p, plan)
+			if settings != "" && !plan.Deploy {
+				return &client.UsageError{Text: "--settings needs --deploy; on a node, write the settings into its config file"}
+			}
+			return initNodes(a, c, p, plan, settings)
 		})
 	f := c.Flags()
 	f.StringVar(&plan.Dir, "dir", "", "output directory (default: "+newnode.SystemDir+" for root, else the current directory)")
@@ -58,16 +70,24 @@ config file, which keeps that node from starting a second cluster if it loses it
 	f.StringSliceVar(&exporters, "exporter", nil, "addresses or prefixes of routers that send sFlow, NetFlow or IPFIX")
 	f.BoolVar(&plan.Observe, "observe", false,
 		"with --exporter: list attacks without mitigating them, until you run tidegate detector live")
-	f.BoolVar(&plan.Probes, "probes", false, "measure loss and delay on customers' lines with ICMP echo requests to their link addresses")
+	f.BoolVar(&plan.Probes, "probes", true, "ping customers' link addresses to measure their lines; --probes=false turns that off")
+	f.BoolVar(&plan.Deploy, "deploy", false, "write the files of all nodes for other machines, into --dir")
+	f.StringVar(&settings, "settings", "", "with --deploy: file with the sections that all nodes' config files get, such as alerts")
 	f.StringVar(&plan.Cluster, "cluster", node.DefaultCluster, "name of the cluster")
 	f.Uint16Var(&plan.Port, "port", newnode.DefaultPort, "API port; metrics use this port + 1, and raft this port + 100")
 	return c
 }
 
+// nothingChanged begins the output of a command that was repeated. Deployment scripts look for it.
+const nothingChanged = "Nothing changed."
+
 // initNodes implements `tidegate init`. It writes the files of a new cluster, or adds members,
 // detection or probes to the node that already exists in the directory.
-func initNodes(a *cli.App, cmd *cobra.Command, p *output.Printer, plan *newnode.ClusterSpec) error {
-	if plan.Dir == "" && os.Geteuid() == 0 {
+func initNodes(a *cli.App, cmd *cobra.Command, p *output.Printer, plan *newnode.ClusterSpec, settings string) error {
+	switch {
+	case plan.Dir == "" && plan.Deploy:
+		return &client.UsageError{Text: "--deploy needs --dir"}
+	case plan.Dir == "" && os.Geteuid() == 0:
 		plan.Dir = newnode.SystemDir
 	}
 	var err error
@@ -76,31 +96,14 @@ func initNodes(a *cli.App, cmd *cobra.Command, p *output.Printer, plan *newnode.
 	}
 	var existing *node.Config
 	if _, err := os.Lstat(plan.ConfigFile()); err == nil {
+		if plan.Deploy {
+			return &client.UsageError{Text: fmt.Sprintf("%q is the directory of a node; choose another --dir for --deploy", plan.Dir)}
+		}
 		cfg, err := cli.ReadNodeConfig(plan.ConfigFile())
 		if err != nil {
 			return err
 		}
 		existing = &cfg
-	}
-	if existing != nil && plan.Probes {
-		p.Sentence("If it is missing, add this line to %s and to the config files of the other existing nodes, "+
-			"then restart them:\n\n  %s\n", plan.ConfigFile(), newnode.ProbesLine)
-		if len(plan.Exporters) == 0 && !cmd.Flags().Changed("member") {
-			return nil
-		}
-	}
-	if existing != nil && len(plan.Exporters) > 0 && !cmd.Flags().Changed("member") {
-		if err := plan.AddDetection(existing); err != nil {
-			return &client.UsageError{Text: err.Error()}
-		}
-		p.Sentence("Unless %s already configures a flow store, add this line and restart the node:\n\n  %s",
-			plan.ConfigFile(), plan.FlowsConfigLine(plan.Self))
-		if plan.PlainQueries {
-			p.Sentence("Every user of this machine can query the collector. To prevent that, start it with --answer-tls, " +
-				"and use an https URL in the node's config file.")
-		}
-		printDetectionSteps(p, plan)
-		return nil
 	}
 	if err := collectInitAnswers(a, cmd, plan, existing); err != nil {
 		return err
@@ -114,34 +117,100 @@ func initNodes(a *cli.App, cmd *cobra.Command, p *output.Printer, plan *newnode.
 			plan.Person = name
 		}
 	}
-	if existing == nil {
-		if err := plan.CreateCluster(); err != nil {
-			return &client.UsageError{Text: err.Error()}
+	switch {
+	case plan.Deploy:
+		err = writeDeployment(p, plan, settings)
+	case existing != nil:
+		err = extendNode(cmd, p, plan, existing)
+	default:
+		if err = plan.CreateCluster(); err == nil {
+			printNewClusterSteps(p, plan)
+			printDetectionSteps(p, plan)
 		}
-		printNewClusterSteps(p, plan)
-		printDetectionSteps(p, plan)
+	}
+	if err != nil {
+		return &client.UsageError{Text: err.Error()}
+	}
+	return nil
+}
+
+// writeDeployment writes the files of all nodes for other machines, and lists those that changed.
+func writeDeployment(p *output.Printer, plan *newnode.ClusterSpec, settings string) error {
+	if settings != "" {
+		if err := plan.ReadSettings(settings); err != nil {
+			return err
+		}
+	}
+	changed, err := plan.WriteDeployment()
+	if err != nil {
+		return err
+	}
+	if len(changed) == 0 {
+		p.Sentence(nothingChanged)
 		return nil
 	}
-	return addMembers(cmd, p, plan, existing)
+	p.Sentence("Written to %s:\n\n  %s\n", plan.Dir, strings.Join(changed, "\n  "))
+	warnOfEvenNodeCount(p, plan)
+	p.Sentence("Copy each node's directory to %s on its machine, for the user tidegate.", newnode.SystemDir)
+	p.Sentence("Your certificate is in %s. Keep %s secret, and back it up.", plan.AdminDir(), plan.CADir())
+	return nil
+}
+
+// extendNode gives the existing node in the directory the probes, the collector and the further
+// members that the flags ask for and that it lacks.
+func extendNode(cmd *cobra.Command, p *output.Printer, plan *newnode.ClusterSpec, existing *node.Config) error {
+	if !cmd.Flags().Changed("probes") {
+		plan.Probes = existing.Probes.Enabled
+	}
+	var edits []string
+	if plan.Probes != existing.Probes.Enabled {
+		if err := plan.SetProbes(); err != nil {
+			return err
+		}
+		edits = append(edits, "probes")
+	}
+	local, newCollector := *plan, len(plan.Exporters) > 0 && !plan.HasCollector()
+	// New members may get other exporters than an existing collector has.
+	if newCollector || len(plan.Exporters) > 0 && len(plan.Others) == 0 {
+		if err := local.AddDetection(existing); err != nil {
+			return err
+		}
+		if !existing.Flows.HasStore() {
+			edits = append(edits, "flows")
+		}
+	}
+	if len(edits) > 0 {
+		p.Sentence("Set %s in %s. Restart the node without its speaker, so that routers keep the rules:\n\n  %s\n",
+			strings.Join(edits, " and "), plan.ConfigFile(), nodeRestartCommandLine(plan.ConfigFile()))
+		if !existing.IsSingleNode() {
+			p.Sentence("The other nodes need the same. Until they have it, tidegate cluster status names them.")
+		}
+	}
+	if newCollector && local.PlainQueries {
+		p.Sentence("Every user of this machine can query the collector. To prevent that, start it with --answer-tls, " +
+			"and use an https URL in the node's config file.")
+	}
+	switch {
+	case len(plan.Others) > 0:
+		return addMembers(p, plan, existing)
+	case newCollector:
+		printDetectionSteps(p, plan)
+	case len(edits) == 0:
+		p.Sentence("%s Node %s exists: %s", nothingChanged, existing.Node, plan.ConfigFile())
+	}
+	return nil
 }
 
 // addMembers writes the files of new cluster members into the directory of an existing node, and
 // prints the steps to join them.
-func addMembers(cmd *cobra.Command, p *output.Printer, plan *newnode.ClusterSpec, existing *node.Config) error {
-	if len(plan.Others) == 0 {
-		p.Sentence("Nothing was written.")
-		return nil
-	}
-	if !cmd.Flags().Changed("probes") {
-		plan.Probes = existing.Probes.Enabled
-	}
+func addMembers(p *output.Printer, plan *newnode.ClusterSpec, existing *node.Config) error {
 	cautions, err := plan.InheritDetection()
 	if err != nil {
-		return &client.UsageError{Text: err.Error()}
+		return err
 	}
 	lacks, err := plan.AddNodes(existing)
 	if err != nil {
-		return &client.UsageError{Text: err.Error()}
+		return err
 	}
 	admin := plan.AdminDir()
 	if existing.TLS == (node.TLSFiles{}) {
@@ -190,6 +259,12 @@ func collectInitAnswers(a *cli.App, cmd *cobra.Command, plan *newnode.ClusterSpe
 			unanswered = append(unanswered, q)
 		}
 	}
+	// For an existing node, these flags make a complete command without --member.
+	given := cmd.Flags().Changed
+	standsAlone := given("exporter") || given("probes") || given("name") && given("asn") && given("address")
+	if existing != nil && standsAlone && !given("member") && !plan.Moves(existing) {
+		return nil
+	}
 	in, ok := a.Stdin.(*os.File)
 	switch interactive := ok && term.IsTerminal(int(in.Fd())); {
 	case len(missing) == 0:
@@ -215,9 +290,10 @@ func printNewClusterSteps(p *output.Printer, plan *newnode.ClusterSpec) {
 	p.Sentence("Node %s of cluster %s: %s", plan.Self.Name, plan.Cluster, plan.ConfigFile())
 	p.Sentence("Your certificate, admin/%s (copy it to your workstation): %s", plan.Person, plan.AdminDir())
 	p.Sentence("The certificate authority (keep it secret): %s\n", plan.CADir())
-	if n := 1 + len(plan.Others); n%2 == 0 {
-		p.Sentence("Caution: %d nodes tolerate no more node failures than %d do. Add one more node.\n", n, n-1)
+	if plan.Probes {
+		p.Sentence("The node pings your customers' links to measure their lines. To stop that, run init again with --probes=false.\n")
 	}
+	warnOfEvenNodeCount(p, plan)
 	printCopySteps(p, plan)
 	servers := []string{plan.APIAddress(plan.Self)}
 	for _, n := range plan.Others {
@@ -236,6 +312,12 @@ func printNewClusterSteps(p *output.Printer, plan *newnode.ClusterSpec) {
 	}
 	if plan.Dir == newnode.SystemDir {
 		p.Sentence("\nUnless you are root on this machine, add %sDIRECTORY, where DIRECTORY contains your certificate.", connectFlags)
+	}
+}
+
+func warnOfEvenNodeCount(p *output.Printer, plan *newnode.ClusterSpec) {
+	if n := 1 + len(plan.Others); n%2 == 0 {
+		p.Sentence("Caution: %d nodes tolerate no more node failures than %d do. Add one more node.\n", n, n-1)
 	}
 }
 

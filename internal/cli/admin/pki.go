@@ -37,8 +37,15 @@ revoke contact the cluster, and work with any CA.`,
 
 func pkiInitCommand(a *cli.App) *cobra.Command {
 	var dir, cluster string
-	c := a.NewCommand("init --dir DIR --cluster NAME", "create the CA of a cluster", "", cli.ExactArgs(),
+	c := a.NewCommand("init --dir DIR --cluster NAME", "create the CA of a cluster", "If the directory already holds that cluster's CA, nothing changes.", cli.ExactArgs(),
 		func(_ context.Context, p *output.Printer, _ []string) error {
+			if old, err := pki.ReadCA(dir); err == nil {
+				if old.Cluster != cluster {
+					return &client.UsageError{Text: fmt.Sprintf("%q holds the CA of cluster %s, not %s; choose another --dir", dir, old.Cluster, cluster)}
+				}
+				p.Sentence("%s The CA of cluster %s is in %s.", nothingChanged, cluster, dir)
+				return nil
+			}
 			ca, err := pki.NewCA(cluster)
 			if err != nil {
 				return &client.UsageError{Text: err.Error()}
@@ -62,8 +69,10 @@ func pkiIssueCommand(a *cli.App) *cobra.Command {
 	for _, r := range auth.AllRoles() {
 		roles = append(roles, string(r))
 	}
-	c := a.NewCommand("issue ROLE/NAME --out DIR", "issue a certificate",
+	var c *cobra.Command
+	c = a.NewCommand("issue ROLE/NAME --out DIR", "issue a certificate",
 		fmt.Sprintf(`Issues a certificate, and writes ca.pem, cert.pem and key.pem to a directory for use as --tls-dir.
+If the directory already holds such a certificate, nothing changes; pki renew replaces it.
 Roles: %s.
 A member certificate must list the addresses at which the node is reached:
 
@@ -92,6 +101,10 @@ A member certificate must list the addresses at which the node is reached:
 			}
 			if out == "" {
 				out = name
+			}
+			if ca.HasEquivalent(out, b, c.Flags().Changed("lifetime")) {
+				p.Sentence("%s The certificate of %s in cluster %s is in %s; tidegate pki renew replaces it.", nothingChanged, args[0], ca.Cluster, out)
+				return printExpiry(p, out)
 			}
 			if err := b.Write(out, false); err != nil {
 				return usageErrorIfExists(err)

@@ -13,13 +13,14 @@ import (
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
 	"github.com/tidegate/tidegate/internal/config/manifest"
+	"github.com/tidegate/tidegate/internal/lib/format"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const applyLong = `Applies documents (Customer, ProtectedBlock, Network, Router, Profile, Upstream, Scrubber,
-Policy, Safeguards, Detector) to the cluster atomically. It reads a YAML or JSON file, all *.yaml,
-*.yml and *.json files below a directory, or standard input (-f -). If the documents protect more
-addresses, active mitigations are narrowed in the same step.
+Policy, Safeguards, Detector, Progress) to the cluster atomically. It reads a YAML or JSON file, all
+*.yaml, *.yml and *.json files below a directory, or standard input (-f -). If the documents protect
+more addresses, active mitigations are narrowed in the same step.
 
   tidegate plan -f inventory/                     preview the changes
   tidegate apply -f inventory/                    apply them
@@ -38,7 +39,8 @@ Nothing is changed. The exit code is the same as for apply: 3 if the change woul
 
   tidegate plan -f inventory/
   tidegate plan -f inventory/ --prune             treat the files as the complete inventory
-  tidegate plan -f inventory/ --routers DIR       list router subnets that would not be protected`
+  tidegate plan -f inventory/ --routers DIR       list router subnets that would not be protected
+  tidegate plan -f inventory/ --offline           validate the complete inventory without a cluster`
 
 func addFlags(f *cli.DocumentFlags, c *cobra.Command) {
 	c.Flags().StringArrayVarP(&f.Files, "file", "f", nil,
@@ -131,12 +133,19 @@ func PlanCommand(a *cli.App) *cobra.Command {
 	var f cli.DocumentFlags
 	var vrps string
 	var configurations []string
+	var offline bool
 	cmd := a.NewCommand("plan -f FILE|DIR", "preview the changes that apply would make", planLong, cli.ExactArgs(),
 		func(ctx context.Context, p *output.Printer, _ []string) error {
 			f.Size = api.NewApplySize()
 			docs, err := f.LoadDocuments(a)
 			if err != nil {
 				return err
+			}
+			if offline {
+				return validateOffline(p, docs, f.Loaded)
+			}
+			if len(a.Servers) == 0 {
+				a.PrintNotice("to validate the documents without a cluster, add --offline")
 			}
 			deletes, err := parseDeleteFlags(&f)
 			if err != nil {
@@ -175,5 +184,25 @@ func PlanCommand(a *cli.App) *cobra.Command {
 	addFlags(&f, cmd)
 	addVRPsFlag(cmd, &vrps)
 	addRoutersFlag(a, cmd, &configurations)
+	cmd.Flags().BoolVar(&offline, "offline", false, "validate the files as a complete inventory, without a cluster")
+	for _, needsCluster := range []string{"delete", "vrps", "routers"} {
+		cmd.MarkFlagsMutuallyExclusive("offline", needsCluster)
+	}
 	return cmd
+}
+
+// validateOffline applies the documents to an empty cluster in memory, which checks them with the
+// same code as a real one.
+func validateOffline(p *output.Printer, docs []*pb.Document, loaded []*manifest.Document) error {
+	switch _, violations, refusal := api.NewRehearsal(docs); {
+	case len(violations) > 0:
+		return client.UsageErrorWithPositions(violations, loaded)
+	case refusal != "":
+		return &client.UsageError{Text: refusal}
+	}
+	if done, err := p.PrintValueIfStructured(map[string]int{"valid_documents": len(docs)}); done {
+		return err
+	}
+	p.Sentence("Valid: %s. Only a plan with a cluster shows what they would change or remove.", format.Plural(len(docs), "document"))
+	return nil
 }

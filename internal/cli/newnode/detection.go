@@ -22,23 +22,18 @@ const (
 	collectorPortOffset = 90 // added to the API port
 )
 
-// FlowsConfigLine returns the line for n's config file that points to the collector on the same machine.
-func (p *ClusterSpec) FlowsConfigLine(n Node) string {
+// collectorURL returns the URL at which n queries the collector on the same machine.
+func (p *ClusterSpec) collectorURL(n Node) string {
 	scheme := "https://"
 	if p.PlainQueries {
 		scheme = "http://"
 	}
-	return fmt.Sprintf("flows: {collector: {url: %q}}", scheme+p.hostPort(localAddress(n), collectorPortOffset))
+	return scheme + p.hostPort(localAddress(n), collectorPortOffset)
 }
 
-// withCollectorHost appends the address of n's collector to hosts, the host names for n's
-// certificate, if the spec has flow exporters. The node and its collector share that server
-// certificate.
-func (p *ClusterSpec) withCollectorHost(hosts []string, n Node) []string {
-	if local := localAddress(n).String(); len(p.Exporters) > 0 && !slices.Contains(hosts, local) {
-		return append(hosts, local)
-	}
-	return hosts
+// flowsConfigLine returns the line for n's config file that makes its collector the flow store.
+func (p *ClusterSpec) flowsConfigLine(n Node) string {
+	return fmt.Sprintf("flows: {collector: {url: %q}}", p.collectorURL(n))
 }
 
 // FlowsOptions returns the command-line options for `tidegate flows` on n's machine.
@@ -56,10 +51,15 @@ func (p *ClusterSpec) FlowsOptions(n Node) string {
 			servers = append(servers, p.APIAddress(other))
 		}
 	}
+	for _, m := range p.listed {
+		if m.ID != p.Self.Name && !slices.Contains(servers, m.API) {
+			servers = append(servers, m.API)
+		}
+	}
 	paths := "--tls-dir " + detectorDir + " --data data/flows"
 	member := "tls"
-	if p.Dir == SystemDir {
-		member = p.tlsDir()
+	if p.isPackaged() {
+		member = filepath.Join(SystemDir, member)
 		paths = "--tls-dir " + filepath.Join(SystemDir, detectorDir)
 	}
 	if !p.PlainQueries {
@@ -73,30 +73,52 @@ func (p *ClusterSpec) FlowsOptions(n Node) string {
 		strings.Join(listen, ","), strings.Join(from, ","), p.hostPort(localAddress(n), collectorPortOffset), strings.Join(servers, ","), paths)
 }
 
-// writeCollectorFiles writes the collector's certificate and options into the node directory dir,
-// if the spec has exporters. All collectors get the same name, so that the same flows do not count
-// twice toward a policy's quorum.
-func (p *ClusterSpec) writeCollectorFiles(own fileOwner, authority, dir string, n Node) error {
+// flowsFileText returns the content of n's FlowsFile.
+func (p *ClusterSpec) flowsFileText(n Node) string {
+	return fmt.Sprintf("OPTIONS=%q\n", p.FlowsOptions(n))
+}
+
+// provideCollectorCertificate gives the node directory dir a certificate for its collector, if the
+// spec has exporters. All collectors get the same name, so that the same flows do not count twice
+// toward a policy's quorum.
+func (p *ClusterSpec) provideCollectorCertificate(own fileOwner, authority, dir string) error {
 	if len(p.Exporters) == 0 {
 		return nil
 	}
 	tls := filepath.Join(dir, detectorDir)
-	file := filepath.Join(dir, FlowsFile)
-	text := fmt.Sprintf("OPTIONS=%q\n", p.FlowsOptions(n))
 	if err := pki.Provide(authority, p.Cluster, pki.Holder{Dir: tls, Role: auth.Detector, Name: "flows"}); err != nil {
 		return err
 	}
-	if err := own.chownAll(tls); err != nil {
+	return own.chownAll(tls)
+}
+
+// writeCollectorFiles writes the collector's certificate and options into the node directory dir,
+// if the spec has exporters. It keeps existing options that have the spec's exporters and mode.
+func (p *ClusterSpec) writeCollectorFiles(own fileOwner, authority, dir string, n Node) error {
+	if len(p.Exporters) == 0 {
+		return nil
+	}
+	if err := p.provideCollectorCertificate(own, authority, dir); err != nil {
 		return err
 	}
-	// Earlier versions wrote the file without --until-live, so accept that form too.
-	earlier := strings.Replace(text, " --until-live", "", 1)
-	if old, err := os.ReadFile(file); err != nil {
+	file, text := filepath.Join(dir, FlowsFile), p.flowsFileText(n)
+	old, err := os.ReadFile(file)
+	if err != nil {
 		return own.writeNewFile(file, text)
-	} else if string(old) != text && string(old) != earlier {
+	}
+	chosen := func(text string) []string {
+		return slices.DeleteFunc(parseOptionsLine(text), func(o string) bool { return o != "--observe" && !strings.HasPrefix(o, "--from ") })
+	}
+	if !slices.Equal(chosen(string(old)), chosen(text)) {
 		return fmt.Errorf("%q already exists with different options; move it away, or add these options to it: %s", file, p.FlowsOptions(n))
 	}
 	return nil
+}
+
+// HasCollector reports whether the local node's directory has the options of a collector.
+func (p *ClusterSpec) HasCollector() bool {
+	_, err := os.Lstat(filepath.Join(p.Dir, FlowsFile))
+	return err == nil
 }
 
 // canAuthenticateQueries reports whether the collector can authenticate queries with the existing
@@ -110,10 +132,10 @@ func (p *ClusterSpec) canAuthenticateQueries(cfg *node.Config) bool {
 	return certificate.VerifyHostname(localAddress(p.Self).String()) == nil
 }
 
-// AddDetection writes the files for a flow collector on the machine of an existing node. The
-// argument cfg is that node's configuration.
+// AddDetection writes the files for a flow collector on the machine of an existing node, whose
+// configuration cfg must have been passed to Questions. Unless the node has a flow store, it makes
+// the collector that.
 func (p *ClusterSpec) AddDetection(cfg *node.Config) error {
-	p.copyFromConfig(cfg)
 	if !p.Self.Address.IsValid() {
 		api, err := netip.ParseAddrPort(cfg.API)
 		p.Self.Address = api.Addr()
@@ -134,5 +156,15 @@ func (p *ClusterSpec) AddDetection(cfg *node.Config) error {
 	if err != nil {
 		return err
 	}
-	return p.writeCollectorFiles(own, authority, p.Dir, p.Self)
+	if err := p.writeCollectorFiles(own, authority, p.Dir, p.Self); err != nil || cfg.Flows.HasStore() {
+		return err
+	}
+	// An existing collector's options decide how it is queried.
+	options, err := os.ReadFile(filepath.Join(p.Dir, FlowsFile))
+	if err != nil {
+		return err
+	}
+	p.PlainQueries = !slices.ContainsFunc(parseOptionsLine(string(options)), func(o string) bool { return strings.HasPrefix(o, "--answer-tls") })
+	line := p.flowsConfigLine(p.Self)
+	return p.editConfig(line, func(data []byte) ([]byte, error) { return withSection(data, line) })
 }

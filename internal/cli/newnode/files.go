@@ -1,6 +1,7 @@
 package newnode
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -14,13 +15,17 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/tidegate/tidegate/internal/lib/atomicfile"
 	"github.com/tidegate/tidegate/internal/node"
 )
 
 const tlsLine = "tls: {ca: tls/ca.pem, cert: tls/cert.pem, key: tls/key.pem}"
 
-// ProbesLine is the line that enables probes in node.yaml.
-const ProbesLine = "probes: {enabled: true}"
+// probesLine returns the line of a config file that turns probes on or off.
+func probesLine(on bool) string { return fmt.Sprintf("probes: {enabled: %t}", on) }
+
+// isPackaged reports whether the nodes use the directories of the OS packages.
+func (p *ClusterSpec) isPackaged() bool { return p.Deploy || p.Dir == SystemDir }
 
 // hostPort returns host:port for address a, where the port is the API port plus offset.
 func (p *ClusterSpec) hostPort(a netip.Addr, offset uint16) string {
@@ -43,32 +48,45 @@ func (p *ClusterSpec) member(n Node) node.Member {
 
 // configText returns the contents of n's config file. If join is true, the node is configured to
 // join an existing cluster.
-func (p *ClusterSpec) configText(n Node, members []node.Member, join bool) string {
+func (p *ClusterSpec) configText(n Node, members []node.Member, join bool) (string, error) {
 	data := "data"
-	if p.Dir == SystemDir {
+	if p.isPackaged() {
 		data = systemData
 	}
-	// Metrics are served without authentication, so they listen on loopback.
-	local := localAddress(n)
 	text := fmt.Sprintf(`# Written by tidegate init. Validate it with "tidegate check". All settings are in docs/reference/configuration.md.
 node: %s
 data_dir: %s
 api: %q # for people, detectors and the other nodes
-http: %q # metrics and readiness, without a certificate
-%s
-`, n.Name, data, p.hostPort(n.Address, 0), p.hostPort(local, httpPortOffset), tlsLine)
-	text += fmt.Sprintf("desk: {listen: %q} # web UI\n", p.WebUIAddress(n))
+`, n.Name, data, p.hostPort(n.Address, 0))
+	unlessShared := func(key, line string) {
+		if !p.shared.has(key) {
+			text += line + "\n"
+		}
+	}
+	// Metrics are served without authentication, so they listen on loopback.
+	unlessShared("http", fmt.Sprintf("http: %q # metrics and readiness, without a certificate", p.hostPort(localAddress(n), httpPortOffset)))
+	text += tlsLine + "\n"
+	unlessShared("desk", fmt.Sprintf("desk: {listen: %q} # web UI", p.WebUIAddress(n)))
 	if len(p.Exporters) > 0 {
-		text += p.FlowsConfigLine(n) + "\n"
+		unlessShared("flows", p.flowsConfigLine(n))
 	}
-	if p.Probes {
-		text += ProbesLine + " # echo requests to customers' links\n"
+	unlessShared("probes", probesLine(p.Probes)+" # echo requests to customers' links")
+	shared, err := p.shared.text(p.collectorURL(n))
+	if err != nil {
+		return "", err
 	}
-	text += p.bgpConfigLine(n) + p.clusterSection(members, n)
+	text += shared + p.bgpConfigLine(n) + p.clusterSection(members, n)
+	if p.shared.timing != "" {
+		text += fmt.Sprintf("  timing: %q\n", p.shared.timing)
+	}
 	if join {
 		text += "  " + joinSetting + " # with tidegate cluster join\n"
 	}
-	return text + "  peers_file: " + node.PeersDir + "/joined # once this file exists, a node without data waits for the others\n"
+	text += "  peers_file: " + node.PeersDir + "/joined # once this file exists, a node without data waits for the others\n"
+	if _, err := node.ParseConfig(filepath.Join(n.Name, FileName), SystemDir, []byte(text)); err != nil {
+		return "", fmt.Errorf("the resulting node configuration is invalid: %w", err)
+	}
+	return text, nil
 }
 
 // bgpConfigLine returns the line of n's config file with its AS number, router ID and local BGP
@@ -175,4 +193,23 @@ func (o fileOwner) writeNewFile(path, text string) error {
 		return fmt.Errorf("cannot write %q: %w", path, err)
 	}
 	return nil
+}
+
+// putFile makes the file at path below dir have the given content, unless it already has. A new file
+// has mode 0600, and it and its new directories are owned by o.
+func (o fileOwner) putFile(dir, path string, data []byte) error {
+	file := filepath.Join(dir, path)
+	if old, err := os.ReadFile(file); err == nil && bytes.Equal(old, data) {
+		return nil
+	}
+	for name := range strings.SplitSeq(filepath.Dir(path), string(filepath.Separator)) {
+		dir = filepath.Join(dir, name)
+		if err := o.mkdir(dir); err != nil {
+			return err
+		}
+	}
+	if err := atomicfile.Write(file, data); err != nil {
+		return fmt.Errorf("cannot write %q: %w", file, err)
+	}
+	return os.Lchown(file, o.uid, o.gid)
 }

@@ -4,8 +4,9 @@
 //
 // A ClusterSpec describes the nodes. Its method Questions lists the settings that fill it in,
 // either from flags or interactively through the function PromptForAnswers. CreateCluster, AddNodes and
-// AddDetection then write the files. The package starts no process, and its only change to an
-// existing config file is to record the node's peers.
+// AddDetection then write the files on a node's machine, and WriteDeployment on any other. The
+// package starts no process. In a local node's config file, it changes only the members, the flow
+// store and the probes.
 package newnode
 
 import (
@@ -56,7 +57,9 @@ type Node struct {
 type ClusterSpec struct {
 	// Dir is the absolute path of the local node's directory. Each other node gets a subdirectory,
 	// which the operator copies to that node's machine.
-	Dir     string
+	Dir string
+	// Deploy is true if no node runs on this machine. Self then gets a subdirectory too.
+	Deploy  bool
 	Cluster string
 	ASN     flowspec.ASN
 	// Port is the port of the gRPC API. Metrics use Port+1, and raft uses Port+100.
@@ -77,6 +80,9 @@ type ClusterSpec struct {
 	// PlainQueries is true if the collector serves queries over plain HTTP, without authentication.
 	// This is necessary if it is added to an existing node whose certificate it cannot use.
 	PlainQueries bool
+
+	shared sharedSettings
+	listed []node.Member // the members in the local node's config file
 }
 
 // ConfigFile returns the path of the local node's config file.
@@ -109,7 +115,10 @@ func (p *ClusterSpec) CreateCluster() error {
 	for _, n := range p.Others {
 		members = append(members, p.member(n))
 	}
-	text := p.configText(p.Self, members, false)
+	text, err := p.configText(p.Self, members, false)
+	if err != nil {
+		return err
+	}
 	cfg, err := node.ParseConfig(p.ConfigFile(), p.Dir, []byte(text))
 	if err != nil {
 		return fmt.Errorf("the resulting node configuration is invalid: %w", err)
@@ -176,6 +185,9 @@ func (p *ClusterSpec) AddNodes(cfg *node.Config) (required RequiredConfig, err e
 		return RequiredConfig{}, fmt.Errorf("%w; issue the new nodes' certificates from the CA that issued the certificate of %s, "+
 			"and write their files manually", err, cfg.Node)
 	}
+	if err := p.inheritSettings(); err != nil {
+		return RequiredConfig{}, err
+	}
 	own, err := lookupFileOwner()
 	if err != nil {
 		return RequiredConfig{}, err
@@ -185,12 +197,20 @@ func (p *ClusterSpec) AddNodes(cfg *node.Config) (required RequiredConfig, err e
 			return RequiredConfig{}, err
 		}
 	}
+	grows := false
 	for _, n := range p.Others {
-		if err := p.writeRemoteNode(own, authority, n, p.membersAfterAdding(cfg), true); err != nil {
+		members, join := p.membersAfterAdding(cfg), true
+		if slices.Contains(cfg.Cluster.Members, p.member(n)) {
+			// A listed member gets the file that it had, because founding members must agree on the list.
+			members, join = cfg.Cluster.Members, cfg.Cluster.Join
+		} else {
+			grows = true
+		}
+		if err := p.writeRemoteNode(own, authority, n, members, join); err != nil {
 			return RequiredConfig{}, err
 		}
 	}
-	if len(cfg.Cluster.Members) > 0 && hasRun(cfg) {
+	if grows && len(cfg.Cluster.Members) > 0 && hasRun(cfg) {
 		required.Note = p.recordPeers(cfg)
 	}
 	if !hasRun(cfg) {
@@ -198,6 +218,11 @@ func (p *ClusterSpec) AddNodes(cfg *node.Config) (required RequiredConfig, err e
 		err = own.mkdir(filepath.Join(p.Dir, node.PeersDir))
 	}
 	return required, err
+}
+
+// Moves reports whether the spec gives the local node another address than its member entry in cfg.
+func (p *ClusterSpec) Moves(cfg *node.Config) bool {
+	return len(cfg.Cluster.Members) > 0 && p.needsMemberAddress(cfg)
 }
 
 // needsMemberAddress reports whether the spec has an address for the local node that is not in the
@@ -233,6 +258,7 @@ func (p *ClusterSpec) copyFromConfig(cfg *node.Config) {
 	p.Self.Name = cfg.Node
 	p.ASN = cfg.BGP.ASN
 	p.Cluster = cfg.Cluster.Name
+	p.listed = cfg.Cluster.Members
 	api := cfg.API
 	for _, m := range cfg.Cluster.Members {
 		if m.ID == cfg.Node {
@@ -250,6 +276,23 @@ func (p *ClusterSpec) copyFromConfig(cfg *node.Config) {
 // writeRemoteNode creates the directory, certificates and config file for a node that will run on
 // another machine.
 func (p *ClusterSpec) writeRemoteNode(own fileOwner, authority string, n Node, members []node.Member, join bool) error {
+	text, err := p.configText(n, members, join)
+	if err != nil {
+		return err
+	}
+	if err := p.writeNodeSecrets(own, authority, n); err != nil {
+		return err
+	}
+	dir := filepath.Join(p.Dir, n.Name)
+	if err := p.writeCollectorFiles(own, authority, dir, n); err != nil {
+		return err
+	}
+	return own.writeNewFile(filepath.Join(dir, FileName), text)
+}
+
+// writeNodeSecrets creates the directory of a node on another machine, with its certificates and the
+// files of the shared settings.
+func (p *ClusterSpec) writeNodeSecrets(own fileOwner, authority string, n Node) error {
 	dir := filepath.Join(p.Dir, n.Name)
 	if err := own.mkdir(dir); err != nil {
 		return err
@@ -259,14 +302,15 @@ func (p *ClusterSpec) writeRemoteNode(own fileOwner, authority string, n Node, m
 	}
 	tls := filepath.Join(dir, "tls")
 	// A reverse proxy on the node verifies the name localhost, because nginx cannot verify addresses.
-	hosts := p.withCollectorHost([]string{n.Address.String(), "localhost"}, n)
+	// The node's collector, which may be added later, serves the same certificate on loopback.
+	hosts := slices.Compact([]string{n.Address.String(), localAddress(n).String(), "localhost"})
 	if err := pki.Provide(authority, p.Cluster, pki.Holder{Dir: tls, Role: auth.Member, Name: n.Name, Hosts: hosts}); err != nil {
 		return err
 	}
-	if err := p.writeCollectorFiles(own, authority, dir, n); err != nil {
+	if err := p.provideCollectorCertificate(own, authority, dir); err != nil {
 		return err
 	}
-	return errors.Join(own.chownAll(tls), own.writeNewFile(filepath.Join(dir, FileName), p.configText(n, members, join)))
+	return errors.Join(own.chownAll(tls), p.shared.writeFiles(own, dir))
 }
 
 // validateNewNodes checks the port, and rejects new nodes whose name, address or directory is
@@ -278,21 +322,23 @@ func (p *ClusterSpec) validateNewNodes(cfg *node.Config) error {
 	}
 	names, addresses := map[string]bool{p.Self.Name: true}, map[string]string{p.APIAddress(p.Self): p.Self.Name}
 	if cfg != nil {
-		// The pattern is valid, so Glob cannot fail.
-		made, _ := fs.Glob(os.DirFS(p.Dir), "*/"+FileName)
-		for _, file := range made {
-			if c, err := node.ReadConfig(filepath.Join(p.Dir, file)); err == nil {
-				addresses[c.API] = fmt.Sprintf("%s, whose files are in %q", c.Node, filepath.Join(p.Dir, filepath.Dir(file)))
-			}
+		for _, c := range p.writtenNodes() {
+			addresses[c.API] = fmt.Sprintf("%s, whose files are in %q", c.Node, filepath.Dir(c.File))
 		}
 		for _, m := range cfg.Cluster.Members {
 			// In a cluster that has grown, the list may name nodes that are being replaced.
-			if m.ID == cfg.Node || !cfg.Cluster.Join {
+			again := slices.ContainsFunc(p.Others, func(n Node) bool { return p.member(n) == m })
+			if m.ID == cfg.Node || !cfg.Cluster.Join && !again {
 				names[m.ID], addresses[m.API] = true, m.ID
 			}
 		}
 	}
-	for _, n := range p.Others {
+	nodes := p.Others
+	if p.Deploy { // The first node needs a directory too.
+		nodes, names, addresses = append([]Node{p.Self}, nodes...), map[string]bool{}, map[string]string{}
+	}
+	reserved := []string{FileName, FlowsFile, generatedFile, node.PeersDir, detectorDir, "admin", "pki", "tls", "data"}
+	for _, n := range nodes {
 		dir, api := filepath.Join(p.Dir, n.Name), p.APIAddress(n)
 		switch _, err := os.Lstat(filepath.Join(dir, FileName)); {
 		case names[n.Name]:
@@ -300,7 +346,7 @@ func (p *ClusterSpec) validateNewNodes(cfg *node.Config) error {
 		case addresses[api] != "":
 			return fmt.Errorf("%s is the address of %s: each node needs its own address, which routers use to identify it",
 				n.Address, addresses[api])
-		case err == nil, n.Name == node.PeersDir, slices.Contains([]string{p.ConfigFile(), p.AdminDir(), p.CADir(), p.tlsDir(), filepath.Join(p.Dir, "data")}, dir):
+		case err == nil && !p.Deploy, slices.Contains(reserved, n.Name):
 			return fmt.Errorf("the name %s is in use: its directory %q already holds other files; "+
 				"choose another name, as in n9=%s, or move the directory away",
 				n.Name, dir, n.Address)
@@ -312,6 +358,34 @@ func (p *ClusterSpec) validateNewNodes(cfg *node.Config) error {
 		names[n.Name], addresses[api] = true, n.Name
 	}
 	return nil
+}
+
+// writtenNodes returns the configurations of the other nodes whose files are in the spec's directory.
+func (p *ClusterSpec) writtenNodes() (out []node.Config) {
+	files, _ := fs.Glob(os.DirFS(p.Dir), "*/"+FileName) // The pattern is valid.
+	for _, file := range files {
+		if c, err := node.ReadConfig(filepath.Join(p.Dir, file)); err == nil {
+			out = append(out, c)
+		}
+	}
+	return out
+}
+
+// knownNode returns the name of the other node at an address, if an earlier run has created one or
+// the local node lists one. The result written is true if its files are in the spec's directory.
+func (p *ClusterSpec) knownNode(address netip.Addr) (name string, written bool) {
+	api := p.APIAddress(Node{Address: address})
+	for _, c := range p.writtenNodes() {
+		if c.API == api {
+			return c.Node, true
+		}
+	}
+	for _, m := range p.listed {
+		if m.API == api && m.ID != p.Self.Name {
+			return m.ID, false
+		}
+	}
+	return "", false
 }
 
 // checkLocalMachine checks that a new node with the configuration cfg can run on this machine, and

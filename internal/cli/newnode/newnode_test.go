@@ -65,7 +65,7 @@ func TestPromptForAnswersFillsClusterSpec(t *testing.T) {
 				t.Errorf("PromptForAnswers() = %v, want error: %t", err, tt.fails)
 			}
 			tt.want.Dir, tt.want.Cluster, tt.want.Port, tt.want.Person = p.Dir, p.Cluster, p.Port, p.Person
-			if diff := cmp.Diff(tt.want, *p, cmp.AllowUnexported(ClusterSpec{}), cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{})); diff != "" {
+			if diff := cmp.Diff(tt.want, *p, cmpopts.IgnoreUnexported(ClusterSpec{}), cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{})); diff != "" {
 				t.Errorf("ClusterSpec (-want +got):\n%s", diff)
 			}
 			for _, want := range tt.says {
@@ -186,14 +186,15 @@ func TestAddNodes(t *testing.T) {
 // that an earlier run left in the directory.
 func TestInitDetectsFilesOfEarlierRun(t *testing.T) {
 	for _, tt := range []struct {
-		name string
-		gone bool   // remove the first node's config file
-		self string // name of the local node in the second run
-		says string
+		name   string
+		gone   bool   // remove the first node's config file
+		self   string // name of the local node in the second run
+		member string // answer to the question about further nodes
+		says   string
 	}{
-		{"the same member again", false, "n1", "127.99.0.2 is the address of n2, whose files are in "},
-		{"a new first node", true, "n1", "the name n2 is in use: its directory "},
-		{"a first node with another name", true, "first", `names member/n1, but this node is "first"; move "`},
+		{"another name for the same member", false, "n1", "other=127.99.0.2", "127.99.0.2 is the address of n2, whose files are in "},
+		{"a new first node", true, "n1", "127.99.0.2", "the name n2 is in use: its directory "},
+		{"a first node with another name", true, "first", "", `names member/n1, but this node is "first"; move "`},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			// The first run creates n1 and adds n2 at 127.99.0.2.
@@ -223,7 +224,7 @@ func TestInitDetectsFilesOfEarlierRun(t *testing.T) {
 			questions := again.Questions(there)
 			if tt.self == "n1" {
 				member := slices.IndexFunc(questions, func(q Question) bool { return q.Flag == "member" })
-				err = questions[member].Set("127.99.0.2")
+				err = questions[member].Set(tt.member)
 			} else {
 				err = again.CreateCluster()
 			}

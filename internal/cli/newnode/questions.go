@@ -78,8 +78,11 @@ func (p *ClusterSpec) Questions(cfg *node.Config) []Question {
 		Flag: "address", Prompt: "Address of this machine", Default: own,
 		Why: "Routers, detectors and other nodes reach the node at this address. 127.0.0.1 is for a trial on one machine.",
 		Set: func(answer string) (err error) {
-			if p.Self.Address, err = parseAddress(answer); err == nil {
-				err = node.CheckAddress(p.Self.Address)
+			if p.Self.Address, err = parseAddress(answer); err != nil || p.Deploy {
+				return err
+			}
+			if err = node.CheckAddress(p.Self.Address); err != nil && cfg == nil {
+				err = fmt.Errorf("%w; to write the files of other machines, use --deploy", err)
 			}
 			return err
 		},
@@ -184,7 +187,7 @@ const answerNone = "none"
 
 // setRemoteNodes parses and validates the list of nodes on other machines, and stores it in
 // p.Others. The items have the form [NAME=]ADDRESS, and are separated by spaces, commas or
-// semicolons.
+// semicolons. It omits the nodes whose files an earlier run has written for the local node cfg.
 func (p *ClusterSpec) setRemoteNodes(answer string, cfg *node.Config) error {
 	p.Others = nil
 	if strings.EqualFold(answer, answerNone) {
@@ -196,12 +199,17 @@ func (p *ClusterSpec) setRemoteNodes(answer string, cfg *node.Config) error {
 		if !named {
 			name, address = p.nextNodeName(cfg), word
 		}
-		if err := auth.CheckName(name); err != nil {
-			return fmt.Errorf("%q: %w", word, err)
-		}
 		var err error
 		if n.Address, err = parseAddress(address); err != nil {
 			return err
+		}
+		if known, written := p.knownNode(n.Address); cfg != nil && known != "" && (!named || name == known) {
+			if name = known; written {
+				continue
+			}
+		}
+		if err := auth.CheckName(name); err != nil {
+			return fmt.Errorf("%q: %w", word, err)
 		}
 		n.Name = name
 		p.Others = append(p.Others, n)
