@@ -107,7 +107,7 @@ func (r *Router) dropTimedOutStaleRoutes(s *session) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for id, old := range r.stale {
-		gone := &r.sessions[old.session-1]
+		gone := r.sessionByID(old.session)
 		sameKind := slices.Equal(gone.Families, s.info.Families) && slices.Equal(gone.Unicast, s.info.Unicast)
 		if old.timedOut && sameKind && s.info.Up.Before(gone.Down) {
 			r.dropStaleRoutes(id)
@@ -127,7 +127,7 @@ func (r *Router) retainRoutes(s *session, cause error) {
 		defer r.mu.Unlock()
 		if old := r.stale[id]; old != nil && old.session == s.info.ID {
 			r.dropStaleRoutes(id)
-			r.notifySessionChange(r.sessions[s.info.ID-1])
+			r.notifySessionChange(*r.sessionByID(s.info.ID))
 		}
 	})}
 }
@@ -138,7 +138,7 @@ func (r *Router) dropStaleRoutes(id neighbourID) {
 	if old := r.stale[id]; old != nil {
 		old.timer.Stop()
 		r.removeRoutesWhere(old.session, func(*Route) bool { return true })
-		r.sessions[old.session-1].KeptUntil = time.Time{}
+		r.sessionByID(old.session).KeptUntil = time.Time{}
 		delete(r.stale, id)
 	}
 }
@@ -191,6 +191,19 @@ func (r *Router) dropSupersededRoutes(s *session, u *updateMessage) {
 			return route.Unicast && flowspec.Family(afiOf(route.Prefix)) == u.endOfUnicast
 		})
 	}
+	if (u.endOfRIB != 0 || u.endOfUnicast != 0) && !r.hasRoutesOf(old.session) {
+		r.dropStaleRoutes(s.info.neighbour()) // The restart is complete, so its timer must not fire.
+	}
+}
+
+// hasRoutesOf reports whether the table has a route of session id. The caller must hold r.mu.
+func (r *Router) hasRoutesOf(id SessionID) bool {
+	for _, paths := range r.table.routes {
+		if _, ok := paths[id]; ok {
+			return true
+		}
+	}
+	return false
 }
 
 // removeRoutesWhere removes the routes of session id for which f returns true. The caller must hold

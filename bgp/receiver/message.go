@@ -215,10 +215,13 @@ type updateMessage struct {
 	// endOfRIB and endOfUnicast are the family of a FlowSpec or unicast End-of-RIB marker (RFC 4724
 	// section 2). They are 0 if the message is not such a marker.
 	endOfRIB, endOfUnicast flowspec.Family
+	// malformed is the error in a path attribute for which the announced routes count as withdrawn.
+	malformed error
 }
 
 // parseUpdate decodes the body of an UPDATE with four-octet AS numbers. An error names the
-// malformed part.
+// malformed part. If only an attribute of the announced routes is malformed, they are treated as
+// withdrawn (RFC 7606 section 2).
 func parseUpdate(b []byte, keysOnly bool) (updateMessage, error) {
 	u := updateMessage{keysOnly: keysOnly}
 	if bytes.Equal(b, make([]byte, 4)) {
@@ -244,17 +247,17 @@ func parseUpdate(b []byte, keysOnly bool) (updateMessage, error) {
 			return u, fmt.Errorf("path attribute header: %w", ErrMalformed)
 		}
 		attrs = rest
-		var err error
 		switch kind {
 		case attrReach:
 			reach = value
 		case attrUnreach:
-			err = u.parseMPUnreach(value)
+			if err := u.parseMPUnreach(value); err != nil {
+				return u, fmt.Errorf("path attribute %d: %w", kind, err)
+			}
 		default:
-			err = shared.parseAttribute(kind, value)
-		}
-		if err != nil {
-			return u, fmt.Errorf("path attribute %d: %w", kind, err)
+			if err := shared.parseAttribute(kind, value); err != nil {
+				u.malformed = fmt.Errorf("path attribute %d: %w", kind, err)
+			}
 		}
 	}
 	// Actions come from two attributes, but a Rule needs them sorted by type.
@@ -267,6 +270,17 @@ func parseUpdate(b []byte, keysOnly bool) (updateMessage, error) {
 	if err := eachPrefix(flowspec.IPv4, b, func(p netip.Prefix) { u.routes = append(u.routes, shared.withPrefix(p)) }); err != nil {
 		return u, fmt.Errorf("NLRI: %w", err)
 	}
+	if u.malformed == nil {
+		return u, nil
+	}
+	if len(u.routes)+len(u.keys) == 0 {
+		return u, u.malformed // The NLRI may have been misread (RFC 7606 section 5.2).
+	}
+	u.withdrawn = append(u.withdrawn, u.keys...)
+	for i := range u.routes {
+		u.withdrawn = append(u.withdrawn, u.routes[i].Key)
+	}
+	u.routes, u.keys = nil, nil
 	return u, nil
 }
 

@@ -12,6 +12,7 @@
 package receiver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -86,6 +87,12 @@ type Config struct {
 	// Cease includes the family and the limit, as it does with FRR but not with BIRD.
 	Limit      func() int
 	SendsLimit bool
+	// ForgetSessions makes the Router forget ended sessions without retained routes whenever a new
+	// one comes up, so that a flapping neighbour does not use ever more memory.
+	ForgetSessions bool
+	// OnError, if not nil, is called for an error that the Router survives: an UPDATE with a
+	// malformed attribute, or the first of consecutive failures to accept a connection.
+	OnError func(error)
 	// OnUpdate, if not nil, is called with the current table after each UPDATE has been applied, in
 	// order of arrival across all sessions. It must not retain the table or call methods of the
 	// Router.
@@ -142,14 +149,15 @@ func (s *Session) neighbour() neighbourID { return neighbourID{s.RouterID, s.Loc
 // Router is a BGP router that records the routes it receives. Create it with NewRouter.
 type Router struct {
 	cfg      Config
-	listener *net.TCPListener
+	listener net.Listener
 	wg       sync.WaitGroup
 
 	mu             sync.Mutex // guards the fields below
 	changed        chan struct{}
 	table          Table
 	history        history
-	sessions       []Session
+	sessions       []Session // ordered by ID
+	lastSession    SessionID
 	live           map[SessionID]*session
 	originated     map[flowspec.Key]Route // routes added by Announce
 	stale          map[neighbourID]*staleSession
@@ -199,18 +207,10 @@ func NewRouter(cfg Config) (*Router, error) {
 }
 
 // listen opens the listening socket.
-func (c *Config) listen() (*net.TCPListener, error) {
+func (c *Config) listen() (net.Listener, error) {
 	lc := net.ListenConfig{Control: c.socketControl()}
 	lc.SetMultipathTCP(false) // TCP-MD5 works only with plain TCP.
-	l, err := lc.Listen(context.Background(), "tcp", c.Addr.String())
-	if err != nil {
-		return nil, err
-	}
-	tcp, ok := l.(*net.TCPListener)
-	if !ok {
-		return nil, errors.Join(errors.New("the listener is not a TCP listener"), l.Close())
-	}
-	return tcp, nil
+	return lc.Listen(context.Background(), "tcp", c.Addr.String())
 }
 
 // socketControl returns a function that enables TCP-MD5 on a socket, or nil if no password is
@@ -234,13 +234,27 @@ func addrPort(a net.Addr) netip.AddrPort {
 	return netip.AddrPort{}
 }
 
+// acceptPause is the time between attempts to accept a connection after a failure, such as a lack
+// of file descriptors.
+const acceptPause = 100 * time.Millisecond
+
 // Run accepts sessions until ctx is done, then closes all of them and returns nil. It may be called
 // once.
 func (r *Router) Run(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, r.shutdown)
 	defer stop()
+	failing := false
 	for {
-		conn, err := r.listener.AcceptTCP()
+		conn, err := r.listener.Accept()
+		if err != nil && !errors.Is(err, net.ErrClosed) {
+			if !failing {
+				r.reportError(fmt.Errorf("cannot accept a connection: %w", err))
+			}
+			failing = true
+			time.Sleep(acceptPause)
+			continue
+		}
+		failing = false
 		if err != nil {
 			r.shutdown()
 			r.wg.Wait()
@@ -255,6 +269,19 @@ func (r *Router) Run(ctx context.Context) error {
 		}
 		r.startSession(conn)
 	}
+}
+
+func (r *Router) reportError(err error) {
+	if r.cfg.OnError != nil {
+		r.cfg.OnError(err)
+	}
+}
+
+// sessionByID returns the record of a session that is up or has retained routes. The caller must
+// hold r.mu.
+func (r *Router) sessionByID(id SessionID) *Session {
+	i, _ := slices.BinarySearchFunc(r.sessions, id, func(s Session, id SessionID) int { return cmp.Compare(s.ID, id) })
+	return &r.sessions[i]
 }
 
 // Dial actively opens a session to another BGP speaker, from the Router's listen address if
@@ -357,7 +384,8 @@ func (r *Router) Table() Table {
 	return r.table.clone()
 }
 
-// Sessions returns all sessions that have ever been established, oldest first.
+// Sessions returns all sessions that have ever been established, oldest first, except those that
+// Config.ForgetSessions has removed.
 func (r *Router) Sessions() []Session {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -147,6 +147,9 @@ func (r *Router) readLoop(s *session, in *bufio.Reader) error {
 			if err != nil {
 				return errors.Join(fmt.Errorf("cannot read UPDATE %x: %w", body, err), Notification{3, 0})
 			}
+			if u.malformed != nil {
+				r.reportError(fmt.Errorf("the routes in an UPDATE from %s are treated as withdrawn: %w", s.info.RouterID, u.malformed))
+			}
 			if r.cfg.Rejects != nil && slices.ContainsFunc(u.routes, func(x Route) bool { return r.cfg.Rejects(x.Key) }) {
 				if r.cfg.RejectsSilently {
 					return errors.New("a rule was rejected")
@@ -194,7 +197,11 @@ func (r *Router) registerSession(s *session) {
 			old.conn.Close() //nolint:errcheck // Its conversation sees the read error.
 		}
 	}
-	s.info.ID = SessionID(len(r.sessions) + 1)
+	if r.cfg.ForgetSessions {
+		r.sessions = slices.DeleteFunc(r.sessions, func(old Session) bool { return !old.Down.IsZero() && old.KeptUntil.IsZero() })
+	}
+	r.lastSession++
+	s.info.ID = r.lastSession
 	s.info.Up = time.Now()
 	r.sessions = append(r.sessions, s.info)
 	r.live[s.info.ID] = s
@@ -240,7 +247,7 @@ func (r *Router) retireSessionLocked(s *session, cause error) {
 	} else {
 		r.removeRoutesWhere(s.info.ID, func(*Route) bool { return true })
 	}
-	r.sessions[s.info.ID-1] = s.info
+	*r.sessionByID(s.info.ID) = s.info
 	r.notifySessionChange(s.info)
 }
 
