@@ -93,17 +93,17 @@ func (b *batch) decideAndAdd(cmd Command, digest [32]byte) (decide.Decision, err
 }
 
 // addLeaderCommand decides a command that the leader issues itself, and adds its changes to the
-// batch. These changes are independent of each other, so if they are too large for one entry, it
-// adds only some of them. The leader issues the others again in a later batch.
+// batch. If they are too large for one entry, it adds only some of them, with their consequences.
+// The leader issues the others again in a later batch.
 func (b *batch) addLeaderCommand(cmd Command) error {
-	d := decide.Decide(b.state, cmd.Request, b.loads.withOutboundFlowCheck(cmd.entry(b.index, b.at)))
-	for n := len(d.Changes); n > 0; n /= 2 {
-		part := d
-		part.Changes = d.Changes[:n]
-		done, err := b.addDecision(cmd, [32]byte{}, part)
-		if err != nil || done.Verdict.Reason.Code != reason.TooLarge {
+	e := b.loads.withOutboundFlowCheck(cmd.entry(b.index, b.at))
+	d := decide.Decide(b.state, cmd.Request, e)
+	for n := len(d.Changes); len(d.Changes) > 0; {
+		done, err := b.addDecision(cmd, [32]byte{}, d)
+		if n /= 2; err != nil || done.Verdict.Reason.Code != reason.TooLarge || n == 0 {
 			return err
 		}
+		d.Changes = decide.FirstChanges(b.state, cmd.Request, e, n)
 	}
 	return nil
 }

@@ -322,3 +322,25 @@ func BenchmarkSignalOverlappingDiscard(b *testing.B) {
 		decide.Decide(w.s, report, policy.Entry{At: w.now})
 	}
 }
+
+// TestFirstChangesIncludeTheirOverlaps checks that a decision that is cut down still updates the
+// mitigations that overlapped those that it ends.
+func TestFirstChangesIncludeTheirOverlaps(t *testing.T) {
+	w := worldAt(t, policy.LevelMax, oneRouterDocs(100)...)
+	const laterRule = "dst 198.51.100.200/32 proto udp => rate 8Mbps"
+	w.startRule(scannerRule)
+	for i, rule := range []string{floodRule, laterRule} {
+		r := w.ruleRequest(rule)
+		r.Lifetime = time.Duration(i+1) * time.Minute
+		w.must(record.Mitigated, reason.Started, r)
+	}
+	w.expectTable(overlapRule, floodRule, scannerRule, laterRule)
+	e := policy.Entry{Index: w.index + 1, At: w.now.Add(3 * time.Minute), By: "member/n1"}
+	var err error
+	if w.s, err = w.s.Apply(e, decide.FirstChanges(w.s, &decide.ExpireRequest{}, e, 1)); err != nil {
+		t.Fatal(err)
+	}
+	if overlaps := w.mitigation(1).Overlaps; w.s.ActiveCount() != 2 || len(overlaps) > 0 {
+		t.Errorf("%d mitigations are active, and M1 has the overlaps %v; want 2 and none", w.s.ActiveCount(), overlaps)
+	}
+}

@@ -44,7 +44,21 @@ func Decide(s *policy.State, r Request, e policy.Entry) Decision {
 	if _, raises := r.(*FinalizeRequest); !raises && s.Level() < policy.LevelMin {
 		return decision.Refusef(reason.Level, "the cluster is still at level %d, and its leader must first raise it to level %d: try again", s.Level(), policy.LevelMin)
 	}
-	d := draft.CheckUnassignedIsUnused(s, dispatch(s, r, e), e)
+	return complete(s, r, e, dispatch(s, r, e))
+}
+
+// FirstChanges is like Decide for a periodic request of the leader, but keeps only the first n of
+// the request's own changes, which are independent of each other. It adds the changes that follow
+// from those, such as to overlapping mitigations.
+func FirstChanges(s *policy.State, r Request, e policy.Entry, n int) []policy.Change {
+	all := dispatch(s, r, e).Changes
+	return complete(s, r, e, Decision{Changes: all[:min(n, len(all))]}).Changes
+}
+
+// complete adds to d the changes that follow from its own, and refuses it if the result is not
+// permitted.
+func complete(s *policy.State, r Request, e policy.Entry, d Decision) Decision {
+	d = draft.CheckUnassignedIsUnused(s, d, e)
 	lifecycle.ReportWeakening(&d)
 	lifecycle.ScheduleNarrowing(&d, s, e)
 	offload.HandOverOffloads(&d, s, e)
