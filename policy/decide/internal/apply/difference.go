@@ -110,9 +110,8 @@ func truncateValue(s string) string {
 // descends into nested structs that have no String method.
 func compareFields(before, after reflect.Value, prefix string, report func(field, was, now string)) {
 	for i := range before.NumField() {
-		field := before.Type().Field(i)
 		b, a := before.Field(i), after.Field(i)
-		name := prefix + documentFieldName(field.Name)
+		name := prefix + documentKey(before.Type(), i)
 		_, hasText := b.Interface().(fmt.Stringer)
 		switch {
 		case reflect.DeepEqual(b.Interface(), a.Interface()):
@@ -184,10 +183,19 @@ func valueText(v reflect.Value) string {
 	var parts []string
 	for i := range v.NumField() {
 		if text := valueText(v.Field(i)); text != "" {
-			parts = append(parts, documentFieldName(v.Type().Field(i).Name)+" "+text)
+			parts = append(parts, documentKey(v.Type(), i)+" "+text)
 		}
 	}
 	return strings.Join(parts, " ")
+}
+
+// documentKey returns the key that documents use for field i of the struct type t.
+func documentKey(t reflect.Type, i int) string {
+	name := t.Field(i).Name
+	if t == reflect.TypeFor[inventory.ProtectedBlock]() && name == "Kind" {
+		return "purpose" // The key "kind" holds the kind of the document.
+	}
+	return documentFieldName(name)
 }
 
 // documentFieldName converts a Go field name to the name used in documents, for example

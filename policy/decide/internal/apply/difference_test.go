@@ -9,11 +9,13 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // TestCompareDocumentsListsChangedFields checks that compareDocuments reports each changed field
@@ -97,5 +99,22 @@ func TestDocumentFieldNamesHaveNoSingleLetters(t *testing.T) {
 	}
 	if len(odd) > 0 {
 		t.Errorf("field names with a single-letter part = %q, want none", odd)
+	}
+}
+
+// TestDifferencesNameKeysOfDocuments checks that each field of a document is reported under a key
+// that the document's API form has.
+func TestDifferencesNameKeysOfDocuments(t *testing.T) {
+	kinds := (&pb.Document{}).ProtoReflect().Descriptor().Fields()
+	for kind, d := range map[protoreflect.Name]any{
+		"customer": inventory.Customer{}, "protected_block": inventory.ProtectedBlock{}, "router": inventory.Router{}, "policy": inventory.Policy{},
+		"safeguards": inventory.Safeguards{}, "detector": inventory.Detector{}, "upstream": inventory.Upstream{}, "scrubber": inventory.Scrubber{},
+		"profile": inventory.Profile{}, "network": inventory.Network{},
+	} {
+		for i := range reflect.TypeOf(d).NumField() {
+			if key := documentKey(reflect.TypeOf(d), i); kinds.ByName(kind).Message().Fields().ByName(protoreflect.Name(key)) == nil {
+				t.Errorf("a difference in a %s names %q, want one of its keys", kind, key)
+			}
+		}
 	}
 }
