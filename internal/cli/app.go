@@ -69,10 +69,13 @@ const RetryPeriod = 5 * time.Second
 // prints nothing unless a write was attempted and the exit code means that its outcome may be
 // unknown. It prints the hint even if the write never reached a node.
 func (a *App) PrintRetryHint(code int) {
-	if a.requestID != "" && (code == client.ExitUnavailable || code == client.ExitFailed) {
+	if a.requestID != "" && client.OutcomeIsUnknown(code) {
 		fmt.Fprintf(a.Stderr, "To retry without applying the change twice, add --request-id %s\n", a.requestID)
 	}
 }
+
+// OmitRetryHint makes PrintRetryHint print nothing, for a write that cannot be repeated.
+func (a *App) OmitRetryHint() { a.requestID = "" }
 
 // PrintNotice prints a warning or an informational message to standard error.
 func (a *App) PrintNotice(text string) {
@@ -267,6 +270,9 @@ func (w *WriteFlags) RequireReason() (string, error) {
 	}
 	return client.ToUTF8(w.Reason), nil
 }
+
+// HasRequestID reports whether --request-id is set, or EnsureRequestID has generated an ID.
+func (w *WriteFlags) HasRequestID() bool { return w.requestID != "" }
 
 // EnsureRequestID returns the value of --request-id, and generates a random ID if the flag is not
 // set. It also stores the ID in a.requestID, for PrintRetryHint.

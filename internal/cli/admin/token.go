@@ -48,9 +48,11 @@ with ca.pem and token, for use as --tls-dir. Otherwise it prints the token, whic
 			if err != nil {
 				return &client.UsageError{Text: err.Error()}
 			}
-			token, err := auth.NewToken(cluster, args[0])
-			if err != nil {
-				return &client.UsageError{Text: err.Error()}
+			token, stored := tokenToRetry(&w, out, args[0])
+			if !stored {
+				if token, err = auth.NewToken(cluster, args[0]); err != nil {
+					return &client.UsageError{Text: err.Error()}
+				}
 			}
 			hash := auth.TokenHash(token)
 			req.Name = args[0]
@@ -58,15 +60,24 @@ with ca.pem and token, for use as --tls-dir. Otherwise it prints the token, whic
 			req.Lifetime = durationpb.New(lifetime)
 			req.Reason = reason
 			req.RequestId = w.EnsureRequestID(a)
-			if out != "" {
+			if out != "" && !stored {
 				if err := writeTokenDir(a, out, token); err != nil {
 					return err
 				}
 			}
 			r, err := c.Tokens.CreateToken(ctx, &req)
-			if err != nil {
-				// Keep the --out directory, because the cluster may have stored the token despite
-				// the error.
+			switch mayExist := client.OutcomeIsUnknown(client.ExitCodeFor(err)); {
+			case err == nil:
+			case mayExist && out == "":
+				// A retry would generate another token, so this is the only chance to show it.
+				a.OmitRetryHint()
+				return errors.Join(err, p.TokenUnconfirmed(args[0], token))
+			case mayExist || stored || out == "":
+				return err
+			default:
+				if removal := os.RemoveAll(out); removal != nil {
+					a.PrintNotice(removal.Error())
+				}
 				return err
 			}
 			if out != "" {
@@ -85,6 +96,17 @@ with ca.pem and token, for use as --tls-dir. Otherwise it prints the token, whic
 	f.StringVar(&out, "out", "", "directory to create, with ca.pem and token")
 	w.AddFlags(c)
 	return c
+}
+
+// tokenToRetry returns the token with the given name that an earlier attempt has left in dir, if
+// the command repeats that attempt with --request-id.
+func tokenToRetry(w *cli.WriteFlags, dir, name string) (token string, ok bool) {
+	if dir == "" || !w.HasRequestID() {
+		return "", false
+	}
+	_, bearer, _, _ := auth.ClientFrom(dir) // After an error the token is empty, and thus invalid.
+	_, stored, err := auth.ParseToken(string(bearer))
+	return string(bearer), err == nil && stored == name
 }
 
 // writeTokenDir creates dir with the CA certificate and the token, for use as a client's --tls-dir.

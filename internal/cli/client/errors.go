@@ -27,6 +27,9 @@ const (
 	ExitPending     = 7
 )
 
+// OutcomeIsUnknown reports whether a write that ended with the exit code may have taken effect.
+func OutcomeIsUnknown(code int) bool { return code == ExitUnavailable || code == ExitFailed }
+
 // ExitCode is one entry of `tidegate help exit-codes`.
 type ExitCode struct {
 	Code    int

@@ -23,6 +23,16 @@ func (p *Printer) TokenCreated(r *pb.CreateTokenResponse, token, dir string) err
 	return nil
 }
 
+// TokenUnconfirmed prints a new token that the cluster may or may not have stored.
+func (p *Printer) TokenUnconfirmed(name, token string) error {
+	if done, err := p.PrintValueIfStructured(map[string]any{"name": name, "token": token}); done {
+		return err
+	}
+	p.Sentence("If tidegate token list shows %s, this is its token. Otherwise create it again.", name)
+	p.Sentence("%s", token)
+	return nil
+}
+
 // Tokens prints a table of the stored tokens, including revoked and expired ones.
 func (p *Printer) Tokens(r *pb.ListTokensResponse) error {
 	if done, err := p.printIfStructured(r); done {
