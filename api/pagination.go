@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"google.golang.org/grpc/codes"
@@ -50,7 +51,7 @@ func (s *inventoryService) ListDocuments(ctx context.Context, req *pb.ListDocume
 		kinds = []inventory.DocumentKind{parseDocumentKind(v, req.GetKind())}
 	}
 	after, name, resuming := strings.Cut(req.GetPageToken(), "/")
-	if !resuming && after != "" {
+	if req.GetPageToken() != "" && (!resuming || !slices.Contains(kinds, inventory.DocumentKind(after))) {
 		v.AddInvalidPageToken()
 	}
 	if err := v.Err(); err != nil {

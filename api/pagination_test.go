@@ -165,3 +165,12 @@ func TestMitigationAndDocumentPagesAddUpToFullLists(t *testing.T) {
 		t.Errorf("got %d documents in pages, want 23 (-whole +pages):\n%s", len(docs), diff)
 	}
 }
+
+func TestListDocumentsRefusesForeignPageToken(t *testing.T) {
+	documents := pb.NewInventoryServiceClient(newLab(t, "n1").dial("n1", auth.Viewer, "v"))
+	for _, req := range []*pb.ListDocumentsRequest{{PageToken: "Foo/x"}, {PageToken: "/"}, {PageToken: "Customer/x", Kind: "Router"}} {
+		if _, err := documents.ListDocuments(t.Context(), req); status.Code(err) != codes.InvalidArgument {
+			t.Errorf("ListDocuments(%v) = %v, want InvalidArgument", req, err)
+		}
+	}
+}

@@ -61,6 +61,7 @@ func (s *clusterService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.S
 	if s.deps.Settings != nil {
 		out.Advice = append(out.Advice, s.deps.Settings.Gaps()...)
 	}
+	out.Advice = append(out.Advice, refusableDocumentAdvice(st, s.cfg.ASN)...)
 	if s.deps.History.Failing() {
 		node := s.ctrl.Status().NodeID
 		text := fmt.Sprintf("Node %s cannot write its incident history. Check its disk and its log.", node)

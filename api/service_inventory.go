@@ -78,6 +78,9 @@ func (s *inventoryService) Plan(ctx context.Context, req *pb.PlanRequest) (*pb.P
 		return nil, err
 	}
 	return runOnLeader(ctx, s.Server, pb.InventoryService_Plan_FullMethodName, req, func(ctx context.Context) (*pb.PlanResponse, error) {
+		if err := s.checkAgainstCluster(req.GetDocuments(), apply.Documents); err != nil {
+			return nil, err
+		}
 		d, index, err := s.ctrl.Preview(ctx, controller.Command{By: by.Principal(), Request: apply})
 		if err != nil {
 			return nil, err
@@ -116,6 +119,9 @@ func (s *inventoryService) Apply(ctx context.Context, req *pb.ApplyRequest) (*pb
 		apply.BreakGlass = req.GetBreakGlass()
 		cmd.Request = apply
 		if err := v.Err(); err != nil {
+			return nil, err
+		}
+		if err := s.checkAgainstCluster(req.GetDocuments(), apply.Documents); err != nil {
 			return nil, err
 		}
 		before := s.ctrl.State()

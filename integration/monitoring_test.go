@@ -190,7 +190,7 @@ func TestNodeExportsAllMonitoredMetrics(t *testing.T) {
 const transitDocuments = `kind: Router
 name: edge1-transit
 address: 127.0.0.2
-asn: 65010
+asn: 65001
 carries: upstream
 profile: frr
 max_prefix: 100

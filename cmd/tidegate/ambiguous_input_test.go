@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestAmbiguousInputIsExplained checks that ambiguous matches, rates and stored times are refused
-// with an unambiguous spelling, and that a time which only selects output is explained.
+// TestAmbiguousInputIsExplained checks that ambiguous matches, rates and times are refused with an
+// unambiguous spelling, and that the interpretation of an incomplete time is printed.
 func TestAmbiguousInputIsExplained(t *testing.T) {
 	s := newShell(t)
 	documents := strings.Replace(inventory, "noc@uni-a.example", `"NOC <noc@uni-a.example>"`, 1) +
@@ -31,9 +31,13 @@ func TestAmbiguousInputIsExplained(t *testing.T) {
 		{except + "--max-rate 8000 --end", "6h", 2, "", "write 8000bps or 8000Mbps"},
 		{except + "--max-rate 8G --start 22:00 --end", "04:00", 0, "04:00:00 UTC", `--start "22:00" is read as`},
 		{except + "--max-rate 8G --start 22:00 --end", "04:00:00", 2, "", "for the time of day write 04:00"},
-		{"audit list --since", "-24h", 0, "M1", "no limit"},
-		{"attack list --since", "tomorrow", 0, "", "in the future"},
-		{"report --since 1y --until", "yesterday", 0, "", "not included"},
+		{"audit list --since", "-24h", 2, "", "for the past write 24h"},
+		{"audit list --since", "00:00:00", 2, "", "for the time of day write 00:00"},
+		{"audit list --since", "0", 0, "M1", ""},
+		{"attack list --since", "tomorrow", 2, "", "in the future"},
+		{"report --since 1y --until", "04:00:00", 2, "", "for the duration write 4h"},
+		{"report --since 2024-11-01 --until", "2024-11-30", 0, "2024-12-01", ""},
+		{"report --since 2024-11-01 --until", "2024-11", 0, "", "is read as 2024-12-01 00:00:00"},
 	} {
 		code, stdout, stderr := s.run(s.pki.Admin, documents, append(strings.Fields(row.command), row.last)...)
 		has := func(text, want string) bool { return strings.Contains(strings.Join(strings.Fields(text), " "), want) }

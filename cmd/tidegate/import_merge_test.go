@@ -31,8 +31,8 @@ func TestImportsDoNotEraseData(t *testing.T) {
 	}
 	run(0, "1 changed", stored+"services: [{protocol: udp, ports: [53]}]\n", "apply", "-f", "-")
 
-	run(2, "customer uni: services", offline, "plan", "-f", "-")
-	run(2, "customer uni: services", offline, "apply", "-f", "-")
+	run(2, "would erase: services", offline, "plan", "-f", "-")
+	run(2, "would erase: services", offline, "apply", "-f", "-")
 	run(2, "its file lacks what the cluster has: services", table, "import", "table", "-", "--dir", dir)
 	run(0, "1 changed", "ID;Contact;Capacity\nuni;noc@uni.example;1Gbps\n", "import", "table", "-", "--source", "sales", "--apply")
 

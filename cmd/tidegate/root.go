@@ -87,6 +87,10 @@ func rootCommand(a *cli.App) *cobra.Command {
 			root.AddCommand(c)
 		}
 	}
+	cli.AcceptAllSpellings(f)
+	for _, c := range cli.CommandTree(root) {
+		cli.AcceptAllSpellings(c.Flags())
+	}
 	setUpHelp(root)
 	return root
 }

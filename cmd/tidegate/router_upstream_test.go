@@ -63,10 +63,10 @@ func TestRouterSetupRejectsInvalidUpstream(t *testing.T) {
 func TestRouterSetupReadsUpstreamFromCluster(t *testing.T) {
 	s := newShell(t)
 	setup := func() (int, string) {
-		code, stdout, stderr := s.run(s.pki.Admin, "", "router", "setup", "edge1", "--format", "bird", "--asn", "64500")
+		code, stdout, stderr := s.run(s.pki.Admin, "", "router", "setup", "edge1", "--format", "bird")
 		return code, strings.Join(strings.Fields(stdout+stderr), " ")
 	}
-	router, others, _ := strings.Cut(upstreamFiles[1:], "---\n")
+	router, others, _ := strings.Cut(strings.Replace(upstreamFiles[1:], "asn: 64500", "asn: 65001", 1), "---\n")
 	if code, _, stderr := s.run(s.pki.Admin, router, "apply", "-f", "-"); code != 0 {
 		t.Fatalf("apply of the router: exit code %d, want 0: %s", code, stderr)
 	}

@@ -12,7 +12,7 @@ kind: Router
 name: edge1-transit
 address: 127.0.0.2
 port: 1
-asn: 65010
+asn: 65001
 carries: upstream
 profile: frr
 max_prefix: 100

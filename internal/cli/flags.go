@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -64,11 +66,42 @@ func MeasuredRateVar(f *pflag.FlagSet, value *float64, name string, unit spellin
 	f.Var(parsedValue[float64]{value, "rate", read}, name, usage)
 }
 
-// printFlagWarning prints a warning about a flag, unless warning is empty.
-func (a *App) printFlagWarning(flag, warning string) {
-	if warning != "" {
-		a.PrintNotice("warning: " + flag + " " + warning)
+// AcceptAllSpellings lets the numeric and Boolean flags in f accept the spellings that files accept,
+// such as 10_000, 2,5, 90% and AS65001. A leading zero then does not select octal.
+func AcceptAllSpellings(f *pflag.FlagSet) {
+	f.VisitAll(func(flag *pflag.Flag) {
+		var parse func(text string) (any, error)
+		switch kind := flag.Value.Type(); {
+		case kind == "bool":
+			parse = func(text string) (any, error) { return spelling.Truth(text) }
+		case kind == "uint32" && flag.Name == "asn":
+			parse = func(text string) (any, error) { return spelling.ASN(text) }
+		case kind == "float64" && flag.Name == "confidence":
+			parse = func(text string) (any, error) { return spelling.Share(text) }
+		case kind == "float64":
+			parse = func(text string) (any, error) { return spelling.Number(text) }
+		case slices.Contains([]string{"int", "int64", "uint16", "uint32", "uint64"}, kind):
+			parse = func(text string) (any, error) { return spelling.Whole[uint64](text, 0, math.MaxUint64) }
+		default:
+			return
+		}
+		flag.Value = respelledValue{flag.Value, parse}
+	})
+}
+
+// respelledValue passes the canonical spelling of a value to a flag. It passes other text unchanged,
+// so that the flag reports the error.
+type respelledValue struct {
+	pflag.Value
+	parse func(string) (any, error)
+}
+
+// Set implements pflag.Value.
+func (f respelledValue) Set(text string) error {
+	if value, err := f.parse(text); err == nil {
+		text = fmt.Sprint(value)
 	}
+	return f.Value.Set(text)
 }
 
 // DescribeFlagError returns the message for a flag parsing error. It explains flags of unsupported
@@ -213,9 +246,14 @@ func (a *App) TimeParser() userinput.Clock {
 	return userinput.Clock{Now: a.Now().In(cmp.Or(a.Location, time.UTC))}
 }
 
+// clockTolerance is how far in the future --since may lie, because a script may copy it from the
+// output of a node whose clock is ahead.
+const clockTolerance = time.Minute
+
 // ParseTimeFlag parses the value of a time flag with the function parse, and returns the zero time
-// if the value is empty. It warns about an ambiguous value or a --since in the future, and prints
-// how an incomplete time such as "22:00" was interpreted.
+// if the value is empty. It refuses an ambiguous value and a --since in the future, and prints how
+// an incomplete time such as "22:00" was interpreted. --until includes the day, month or year that
+// it names.
 func (a *App) ParseTimeFlag(flag, text string, parse func(string) (userinput.Time, error)) (time.Time, error) {
 	if text == "" {
 		return time.Time{}, nil
@@ -224,29 +262,29 @@ func (a *App) ParseTimeFlag(flag, text string, parse func(string) (userinput.Tim
 	if err != nil {
 		return time.Time{}, &client.UsageError{Text: flag + " " + err.Error()}
 	}
-	if flag == "--until" || flag == "--end" {
+	switch flag {
+	case "--until":
+		t.At = cmp.Or(t.End, t.At)
+	case "--end":
 		t = t.AsEnd(text)
 	}
 	_, incomplete := spelling.Time(text, time.UTC)
 	_, noDuration := spelling.Duration(text)
 	switch {
-	case t.Warning != "" && (flag == "--start" || flag == "--end"):
-		// These times are stored, whereas the others only select what is shown.
-		return time.Time{}, &client.UsageError{Text: flag + ": " + t.Ambiguity().Error()}
 	case t.Warning != "":
-		a.printFlagWarning(flag, t.Warning)
-	case flag == "--since" && t.At.After(a.Now()):
-		a.printFlagWarning(flag, t.Interpretation(text)+", which is in the future")
+		return time.Time{}, &client.UsageError{Text: flag + ": " + t.Ambiguity().Error()}
+	case flag == "--since" && t.At.After(a.Now().Add(clockTolerance)):
+		return time.Time{}, &client.UsageError{Text: flag + " " + t.Interpretation(text) + ", which is in the future; write a past time, or a duration such as 24h"}
 	case incomplete != nil && noDuration != nil && text != t.At.Format(userinput.Layout):
 		a.PrintNotice(flag + " " + t.Interpretation(text))
 	}
 	return t.At, nil
 }
 
-// ParseSince parses the value of --since. For a duration of zero or less, it returns the zero time,
-// which means no limit.
+// ParseSince parses the value of --since. For a duration of zero, it returns the zero time, which
+// means no limit.
 func (a *App) ParseSince(text string) (time.Time, error) {
-	if a.MeansNoLimit("--since", text) {
+	if MeansNoLimit(text) {
 		return time.Time{}, nil
 	}
 	return a.ParseTimeFlag("--since", text, a.TimeParser().ParseTimeOrDuration)
@@ -260,17 +298,9 @@ func (a *App) ParseSinceAsDuration(text string) (time.Duration, error) {
 	return clock.Now.Sub(cmp.Or(at, clock.Now)), err
 }
 
-// MeansNoLimit reports whether text is a duration of zero or less. It prints a warning for a
-// negative duration and for "00:00:00", which the user may have meant differently.
-func (a *App) MeansNoLimit(flag, text string) bool {
+// MeansNoLimit reports whether text is a duration of zero. "00:00:00" is not, because it may mean
+// midnight.
+func MeansNoLimit(text string) bool {
 	d, err := spelling.Duration(text)
-	switch {
-	case err != nil || d > 0:
-		return false
-	case d < 0:
-		a.printFlagWarning(flag, fmt.Sprintf("%q is read as no limit; for a time in the past, omit the minus sign", text))
-	case text == "00:00:00":
-		a.printFlagWarning(flag, fmt.Sprintf("%q is read as no limit; for midnight, write today", text))
-	}
-	return true
+	return err == nil && d == 0 && !strings.Contains(text, ":")
 }

@@ -3,13 +3,13 @@ package detect
 import (
 	"cmp"
 	"fmt"
-	"log/slog"
 	"net/netip"
 	"slices"
 	"time"
 
 	"github.com/tidegate/tidegate/internal/config/spelling"
 	"github.com/tidegate/tidegate/internal/config/strict"
+	"github.com/tidegate/tidegate/internal/config/userinput"
 	"github.com/tidegate/tidegate/internal/traffic/signature"
 )
 
@@ -61,21 +61,6 @@ func ParseSettings(file string, data []byte) (Settings, error) {
 	return s, nil
 }
 
-// warnOfShortTrustedPrefixes logs a warning for each trusted prefix that is shorter than /8. The cluster's
-// documents refuse such prefixes, but the config file accepts them for compatibility.
-func (s *Settings) warnOfShortTrustedPrefixes(log *slog.Logger) {
-	const widest = 8 // No organisation has more addresses than a /8.
-	trusted := slices.Clone(s.Trusted)
-	for _, o := range s.Customers {
-		trusted = append(trusted, o.Trusted...)
-	}
-	for _, one := range trusted {
-		if prefix := netip.Prefix(one); prefix.Bits() < widest {
-			log.Warn("the detection config trusts a prefix shorter than /8: attacks from it are not detected", "trusted", prefix)
-		}
-	}
-}
-
 // ObserveAll puts every customer into observe mode, regardless of the config file.
 func (s *Settings) ObserveAll() {
 	s.Observe = true
@@ -118,16 +103,20 @@ func (r *packetRate) UnmarshalText(text []byte) error {
 }
 
 // parseThreshold parses a rate in the given unit into out. It returns an error if the rate is below
-// the argument least, which the message shows as leastText.
+// the argument least, which the message shows as leastText, or is ambiguous.
 func parseThreshold(out *float64, text []byte, unit spelling.Unit, least float64, leastText string) (err error) {
 	if *out, err = spelling.Measured(string(text), unit); err == nil && *out < least {
 		return fmt.Errorf("%q is below %s; check the unit, or omit the key for the default", text, leastText)
 	}
-	return err
+	return cmp.Or(err, userinput.CheckRate(string(text), unit))
 }
 
 func (s *trustedPrefix) UnmarshalText(text []byte) error {
 	p, err := spelling.Prefix(string(text))
+	const widest = 8 // No organisation has more addresses than a /8.
+	if err == nil && p.Bits() < widest {
+		return fmt.Errorf("%s is shorter than /%d, and would hide attacks from all its addresses; list the sources that you trust", p, widest)
+	}
 	*s = trustedPrefix(p)
 	return err
 }

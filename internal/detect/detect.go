@@ -116,7 +116,6 @@ func New(cfg Config, log *slog.Logger) *Detector {
 		downsampler:    downsampler{random: rand.New(rand.NewPCG(cfg.Seed, 0))},
 		handover:       handover{deferredUntil: map[string]time.Time{}},
 	}
-	cfg.Settings.warnOfShortTrustedPrefixes(log)
 	d.inbox.init(cfg.Seed, d.maxSamples/inboxSizeDivisor)
 	return d
 }

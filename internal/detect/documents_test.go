@@ -68,15 +68,18 @@ func TestModeChangeDuringAttackShowsInNextReport(t *testing.T) {
 	}
 }
 
-// TestWideTrustedPrefixLogsWarning checks that a trusted prefix shorter than /8 causes a warning.
-func TestWideTrustedPrefixLogsWarning(t *testing.T) {
-	for config, want := range map[string]bool{
-		"trusted: [0.0.0.0/0]":                    true,
-		"customers: [{id: a, trusted: ['::/0']}]": true,
-		"trusted: [10.0.0.0/8]":                   false,
+// TestSettingsRefuseWideTrustAndAmbiguousRates checks that the config file refuses what the
+// cluster's documents refuse.
+func TestSettingsRefuseWideTrustAndAmbiguousRates(t *testing.T) {
+	for config, want := range map[string]string{
+		"trusted: [0.0.0.0/0]":                     "shorter than /8",
+		"customers: [{id: a, trusted: ['::/0']}]":  "shorter than /8",
+		"min_rate: 10 GB":                          "ambiguous",
+		"min_rate: 8000":                           "ambiguous",
+		"customers: [{id: a, min_packets: 1.500}]": "ambiguous",
 	} {
-		if got := strings.Contains(newSimulation(t, config).output.String(), "trusted="); got != want {
-			t.Errorf("%s: warning logged = %t, want %t", config, got, want)
+		if _, err := ParseSettings("detect.yaml", []byte(config)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("ParseSettings(%q) = %v, want an error with %q", config, err, want)
 		}
 	}
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // UnmergedTag marks a customer that was imported without knowledge of the cluster's documents.
-// "tidegate apply" removes the tag, and refuses the customer if it would erase anything.
+// The leader removes the tag, and refuses the customer if it would erase anything.
 const UnmergedTag = "unmerged-import"
 
 // MarkUnmerged adds UnmergedTag to the customers in docs that are not among the known documents.
@@ -24,17 +24,11 @@ func MarkUnmerged(docs, known []*pb.Document) {
 	}
 }
 
-// TakeUnmerged removes UnmergedTag from the customers in docs, and returns the IDs of those that
-// had it.
-func TakeUnmerged(docs []*pb.Document) (ids []string) {
-	for _, d := range docs {
-		customer := d.GetCustomer()
-		if at := slices.Index(customer.GetTags(), UnmergedTag); at >= 0 {
-			customer.Tags = slices.Delete(customer.Tags, at, at+1)
-			ids = append(ids, customer.GetId())
-		}
+// UnmarkUnmerged removes UnmergedTag from the customers in docs.
+func UnmarkUnmerged(docs []*pb.Document) {
+	for _, customer := range customersByID(docs) {
+		customer.Tags = slices.DeleteFunc(customer.Tags, func(tag string) bool { return tag == UnmergedTag })
 	}
-	return ids
 }
 
 // Losses returns, by customer ID, what the stored customers would lose if the documents in next

@@ -1,6 +1,7 @@
 package convert
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"strconv"
@@ -143,7 +144,7 @@ func (v *Violations) parseUpstreamAction(field, s string) attack.Action {
 
 // parseRateAction parses a rate limit. Its unit determines whether it limits bytes or packets.
 func (v *Violations) parseRateAction(field, s string) attack.Action {
-	bytes, packets, ok := v.parseRate(field, s)
+	bytes, packets, ok := v.parseRate(field, s, spelling.Anything)
 	switch {
 	case !ok:
 		return attack.Action{}
@@ -157,10 +158,14 @@ func (v *Violations) parseRateAction(field, s string) attack.Action {
 }
 
 // parseRate is like ParseMeasuredRate for a rate that a person chooses. It also refuses a spelling
-// that has two meanings.
-func (v *Violations) parseRate(field, s string) (bytes flowspec.BytesPerSecond, packets flowspec.PacketsPerSecond, ok bool) {
-	if !v.AcceptOrRecordError(field, userinput.CheckRate(s, spelling.Anything)) {
+// that has two meanings. A rate such as 1,5G has the given unit, unless that is spelling.Anything.
+func (v *Violations) parseRate(field, s string, unit spelling.Unit) (bytes flowspec.BytesPerSecond, packets flowspec.PacketsPerSecond, ok bool) {
+	value, _, err := spelling.Rate(s, unit)
+	if !v.AcceptOrRecordError(field, cmp.Or(err, userinput.CheckRate(s, unit))) {
 		return 0, 0, false
+	}
+	if _, _, err := spelling.Rate(s, spelling.Anything); err != nil { // Only the unit is missing.
+		s = fmt.Sprint(value, map[spelling.Unit]string{spelling.Bits: "bps", spelling.Packets: "pps"}[unit])
 	}
 	return v.ParseMeasuredRate(field, s)
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/config/spelling"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/record"
@@ -58,7 +59,7 @@ func (v *Violations) parseOptionalBitRate(field, s string) flowspec.BytesPerSeco
 	if s == "" {
 		return 0
 	}
-	r, packets, ok := v.parseRate(field, s)
+	r, packets, ok := v.parseRate(field, s, spelling.Bits)
 	if ok && packets > 0 {
 		v.Add(field, Quote(s)+" is a packet rate", "write a bit rate, such as 500Mbps")
 	}
@@ -71,7 +72,7 @@ func (v *Violations) parseOptionalPacketRate(field, s string) flowspec.PacketsPe
 	if s == "" {
 		return 0
 	}
-	bytes, r, ok := v.parseRate(field, s)
+	bytes, r, ok := v.parseRate(field, s, spelling.Packets)
 	if ok && bytes > 0 {
 		v.Add(field, Quote(s)+" is not a packet rate", "write a packet rate such as 100kpps")
 	}

@@ -1,13 +1,17 @@
 package convert
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/tidegate/tidegate/internal/config/spelling"
+)
 
 // TestParseErrorsBecomeReadableViolations checks the problem text of the violation that results
 // from an invalid route target, rate or address. These texts are derived from the parse errors of
 // other packages.
 func TestParseErrorsBecomeReadableViolations(t *testing.T) {
 	target := func(v *Violations, s string) { v.parseRouteTarget("f", s) }
-	rate := func(v *Violations, s string) { v.parseRate("f", s) }
+	rate := func(v *Violations, s string) { v.parseRate("f", s, spelling.Anything) }
 	address := func(v *Violations, s string) { v.ParseAddress("f", s) }
 	tests := []struct {
 		read        func(*Violations, string)

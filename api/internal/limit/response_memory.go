@@ -34,7 +34,7 @@ const (
 func Lists(method string) bool {
 	switch method {
 	case pb.MitigationService_List_FullMethodName, pb.TrafficService_ListAttacks_FullMethodName, pb.RuleService_ListRules_FullMethodName,
-		pb.InventoryService_ListDocuments_FullMethodName, pb.AuditService_List_FullMethodName,
+		pb.InventoryService_ListDocuments_FullMethodName, pb.AuditService_List_FullMethodName, pb.IncidentService_ListIncidents_FullMethodName,
 		pb.LinkService_ListLinks_FullMethodName, pb.LinkService_GetLinkSummary_FullMethodName, pb.ApprovalService_GetApproval_FullMethodName:
 		return true
 	default:

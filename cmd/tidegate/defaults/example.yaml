@@ -19,6 +19,6 @@ address: 192.0.2.11
 asn: 64500
 group: edge
 families: [ipv4, ipv6]
-validation: ibgp-9117
+validation: disabled-by-import-policy
 profile: frr
 max_prefix: 3000

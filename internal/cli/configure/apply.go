@@ -84,9 +84,6 @@ func ApplyCommand(a *cli.App) *cobra.Command {
 					return err
 				}
 			}
-			if err := checkUnmergedImports(ctx, a, docs, true); err != nil {
-				return err
-			}
 			if err := printRPKIFindingsWithCluster(ctx, a, vrps, docs); err != nil {
 				return err
 			}
@@ -149,9 +146,6 @@ func PlanCommand(a *cli.App) *cobra.Command {
 			}
 			deletes, err := parseDeleteFlags(&f)
 			if err != nil {
-				return err
-			}
-			if err := checkUnmergedImports(ctx, a, docs, false); err != nil {
 				return err
 			}
 			if err := printRPKIFindingsWithCluster(ctx, a, vrps, docs); err != nil {

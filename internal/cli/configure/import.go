@@ -286,7 +286,7 @@ func runImport(ctx context.Context, a *cli.App, p *output.Printer, f *importFlag
 		reportOutdatedFiles(found, stored, known, result.Documents)
 	}
 	if len(a.Servers) > 0 {
-		importer.TakeUnmerged(result.Documents)
+		importer.UnmarkUnmerged(result.Documents)
 	}
 	if f.protect {
 		err = applyExtendedProtectedBlocks(ctx, a, p, f.source, found, result, known)

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidegate/tidegate/internal/cli"
@@ -30,7 +32,7 @@ func mitigationExtendCommand(a *cli.App) *cobra.Command {
 					"or set the remaining lifetime with --lifetime"}
 			case lifetime < 0 || by < 0:
 				return &client.UsageError{Text: "the duration must not be negative; " +
-					"to end a mitigation sooner, set its remaining lifetime with --lifetime"}
+					"to end a mitigation sooner, use --lifetime with --shorten"}
 			case lifetime != 0 && by != 0:
 				return &client.UsageError{Text: "--by and --lifetime are mutually exclusive; use only one"}
 			}
@@ -40,19 +42,17 @@ func mitigationExtendCommand(a *cli.App) *cobra.Command {
 			}
 			return a.ForEachID(p, args, func(id string) error {
 				req := &pb.ExtendRequest{Reason: reason, Id: id}
-				warning := ""
 				if by != 0 {
 					req.By = durationpb.New(by)
 				} else if req.Lifetime = durationpb.New(lifetime); !shorten {
-					warning = shorteningWarning(ctx, c, id, lifetime)
+					if err := refuseShortening(ctx, c, id, lifetime); err != nil {
+						return err
+					}
 				}
 				req.RequestId = w.RequestIDFor(a, args, id)
 				r, err := c.Mitigations.Extend(ctx, req)
 				if err != nil {
 					return err
-				}
-				if warning != "" {
-					a.PrintNotice(warning)
 				}
 				if err := p.Extended(r); err != nil {
 					return err
@@ -62,22 +62,27 @@ func mitigationExtendCommand(a *cli.App) *cobra.Command {
 		})
 	cli.DurationVar(cmd.Flags(), &by, "by", 0, "time to add to the current expiry time, e.g. 30m")
 	cli.DurationVar(cmd.Flags(), &lifetime, "lifetime", 0, "remaining lifetime, counted from now, e.g. 30m")
-	cmd.Flags().BoolVar(&shorten, "shorten", false, "with --lifetime: do not warn if this shortens the mitigation")
+	cmd.Flags().BoolVar(&shorten, "shorten", false, "with --lifetime: allow the mitigation to end sooner than before")
 	w.AddFlags(cmd)
 	cmd.Flags().Lookup("reason").Usage = "reason, recorded in the audit log but not shown with the mitigation" + cli.MandatorySuffix
 	return cmd
 }
 
-// shorteningWarning returns a warning if lifetime is shorter than the mitigation's remaining
-// lifetime. Otherwise it returns "".
-func shorteningWarning(ctx context.Context, c *client.Client, id string, lifetime time.Duration) string {
+// refuseShortening returns an error if lifetime is shorter than the mitigation's remaining lifetime,
+// or if that cannot be determined.
+func refuseShortening(ctx context.Context, c *client.Client, id string, lifetime time.Duration) error {
 	r, err := c.Mitigations.Get(ctx, &pb.GetRequest{Id: id})
-	left := time.Until(r.GetMitigation().GetExpires().AsTime()).Truncate(time.Second)
-	if err != nil || lifetime >= left {
-		// If the lookup failed, the following Extend call reports the error.
-		return ""
+	if status.Code(err) == codes.NotFound || r.GetMitigation().GetEndedAt() != nil {
+		return nil // The request itself fails with the usual message.
 	}
-	return fmt.Sprintf("warning: %s had %s left, so --lifetime %s shortened it; use --by to add time", id, reason.Span(left), reason.Span(lifetime))
+	if err != nil {
+		return err
+	}
+	if left := time.Until(r.GetMitigation().GetExpires().AsTime()).Truncate(time.Second); lifetime < left {
+		return &client.UsageError{Text: fmt.Sprintf("%s has %s left, so --lifetime %s would shorten it; to add time use --by, and to end it sooner add --shorten",
+			id, reason.Span(left), reason.Span(lifetime))}
+	}
+	return nil
 }
 
 func mitigationWithdrawCommand(a *cli.App) *cobra.Command {

@@ -27,7 +27,7 @@ that customer and names no other customer or person. Times without a zone are lo
 CSV output has a row for each recent mitigation, and for each attack without a rule.
 With --overview, it has a row for each incident, as far back as the history goes.
 
-  tidegate report --since 2026-11-01 --until 2026-12-01 --overview -f november.html
+  tidegate report --since 2026-11-01 --until 2026-11-30 --overview -f november.html
   tidegate report --since 365d --overview -f year.csv
   tidegate report --since 30d --customer uni-a -f uni-a.html
   tidegate report M17 -f m17.html`
@@ -66,7 +66,7 @@ func ReportCommand(a *cli.App) *cobra.Command {
 		})
 	f := c.Flags()
 	f.StringVar(&since, "since", "", "the start of the period: how long ago, e.g. 24h, or a time, e.g. 22:00, yesterday or 2026-12")
-	f.StringVar(&until, "until", "", "end of the period, exclusive (default: now)")
+	f.StringVar(&until, "until", "", "end of the period; a day or month is included (default: now)")
 	f.BoolVar(&q.OverviewOnly, "overview", false, "include only the overview of the period; in CSV, list its incidents")
 	f.StringVar(&q.Customer, "customer", "", "generate the report for this customer, with only its mitigations")
 	f.StringVar(&format, "format", "", "output format: html, markdown, csv or json (default: from the file extension, otherwise markdown)")
@@ -90,7 +90,7 @@ func setReportPeriod(a *cli.App, q *report.Query, since, until string) (err erro
 	if err != nil || until == "" {
 		return err
 	}
-	if !a.MeansNoLimit("--until", until) {
+	if !cli.MeansNoLimit(until) {
 		q.Until, err = a.ParseTimeFlag("--until", until, a.TimeParser().ParseTimeOrDuration)
 	}
 	if err != nil {

@@ -1,6 +1,7 @@
 package manifest
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -18,6 +19,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/config/spelling"
 	"github.com/tidegate/tidegate/internal/config/strict"
+	"github.com/tidegate/tidegate/internal/config/userinput"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -252,16 +254,25 @@ func parseScalar(text string, f protoreflect.FieldDescriptor) (protoreflect.Valu
 // parseNumber parses a floating-point value. Depending on the field, the text may have a unit or a
 // percent sign.
 func parseNumber(text string, f protoreflect.FieldDescriptor) (float64, error) {
+	if name := string(f.Name()); strings.HasSuffix(name, "bits_per_second") || strings.HasSuffix(name, "packets_per_second") {
+		unit := spelling.Bits
+		if strings.HasSuffix(name, "packets_per_second") {
+			unit = spelling.Packets
+		}
+		rate, err := spelling.Measured(text, unit)
+		// People choose the bounds of exceptions, whereas programs measure the other rates.
+		if _, notPlain := spelling.Number(text); notPlain != nil && strings.HasPrefix(name, "max_") {
+			err = cmp.Or(err, userinput.CheckRate(text, unit))
+		}
+		return rate, err
+	}
 	switch f.Name() {
-	case "bits_per_second", "baseline_bits_per_second", "legitimate_bits_per_second":
-		return spelling.Measured(text, spelling.Bits)
-	case "packets_per_second", "baseline_packets_per_second":
-		return spelling.Measured(text, spelling.Packets)
-	case "confidence", "min_confidence", "trust", "trust_hints", "attack_share":
+	case "confidence", "min_confidence", "trust", "trust_hints", "attack_share", "legitimate_share",
+		"discard", "rate", "redirect", "rtbh", "mark": // the last five are in the safeguards' min_confidence
 		if strings.HasSuffix(text, "%") {
 			return spelling.Share(text)
 		}
-	case "max_collateral", "capacity_share":
+	case "max_collateral", "capacity_share", "min_share", "operator_share", "source_share", "max_removed_links_percent": // percentages
 		text = strings.TrimSuffix(text, "%")
 	}
 	return spelling.Number(text)

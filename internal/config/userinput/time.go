@@ -93,7 +93,7 @@ func (c Clock) ParseStartTime(text string) (Time, error) {
 }
 
 // ParseTimeOrDuration is like Time, but reads any text that is a valid duration as a duration. For a
-// text such as 04:00:00, which could also be a time of day, it sets a warning.
+// text such as 04:00:00, which could also be a time of day, or -24h, it sets a warning.
 func (c Clock) ParseTimeOrDuration(text string) (Time, error) {
 	d, err := spelling.Duration(text)
 	if err != nil {
@@ -104,14 +104,20 @@ func (c Clock) ParseTimeOrDuration(text string) (Time, error) {
 		t.At = c.From.Add(d)
 	}
 	if m := timeOfDay().FindStringSubmatch(strings.TrimSpace(text)); m != nil {
-		t.Warning = fmt.Sprintf("%q is read as a duration of %s, which gives %s; for the time of day write %s",
-			text, d, t.At.Format(Layout), strings.TrimSuffix(m[0], m[2]))
+		clock := strings.TrimSuffix(m[0], m[2])
+		if m[2] != ":00" {
+			clock = m[0] + c.Now.Format(" MST") // With a zone, it cannot be a duration.
+		}
+		t.Warning = fmt.Sprintf("%q may be a duration of %s or a time of day; for the duration write %[2]s, and for the time of day write %s",
+			text, d, clock)
+	}
+	if d < 0 && c.From.IsZero() {
+		t.Warning = fmt.Sprintf("%q may lie in the past or in the future; for the past write %s, and for the future write \"in %[2]s\"", text, -d)
 	}
 	return t, nil
 }
 
-// Ambiguity returns the warning about t as an error, or nil if there is none. A time that is to be
-// stored must not be ambiguous.
+// Ambiguity returns the warning about t as an error, or nil if there is none.
 func (t Time) Ambiguity() error {
 	if t.Warning == "" {
 		return nil

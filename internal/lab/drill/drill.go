@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/config/spelling"
 )
 
 // Offset is a duration, usually measured from the start of a run. Its text form is a duration such
@@ -25,7 +26,7 @@ func (o Offset) MarshalText() ([]byte, error) { return []byte(time.Duration(o).S
 
 // UnmarshalText decodes the output of MarshalText.
 func (o *Offset) UnmarshalText(b []byte) error {
-	d, err := time.ParseDuration(string(b))
+	d, err := spelling.Duration(string(b))
 	*o = Offset(d)
 	return err
 }

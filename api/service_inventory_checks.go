@@ -1,0 +1,79 @@
+package api
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidegate/tidegate/api/internal/convert"
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/config/userinput"
+	"github.com/tidegate/tidegate/internal/importer"
+	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/reason"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+// checkAgainstCluster returns an error if valid documents do not suit this cluster: a router that
+// cannot work with the nodes' AS, or an import that would erase data. The argument docs holds the
+// converted form of the documents in the argument sent, and loses the tag importer.UnmergedTag.
+func (s *Server) checkAgainstCluster(sent []*pb.Document, docs []inventory.Document) error {
+	st := s.ctrl.State()
+	v := &convert.Violations{}
+	var replaced []*pb.Document
+	for _, d := range docs {
+		switch d := d.(type) {
+		case *inventory.Router:
+			v.List = append(v.List, d.CheckSession(s.cfg.ASN)...)
+		case *inventory.Customer:
+			at := slices.Index(d.Tags, importer.UnmergedTag)
+			if at < 0 {
+				continue
+			}
+			d.Tags = slices.Concat(d.Tags[:at], d.Tags[at+1:])
+			if old, ok := st.Customer(d.ID); ok {
+				replaced = append(replaced, convert.DocumentProto(old))
+			}
+		}
+	}
+	if len(replaced) == 0 {
+		return v.Err()
+	}
+	losses := importer.Losses(replaced, sent)
+	for _, d := range replaced {
+		if id := d.GetCustomer().GetId(); len(losses[id]) > 0 {
+			v.List = append(v.List, reason.Violation{
+				Document: inventory.DocumentRef{Kind: inventory.KindCustomer, Name: id}.String(), Field: "tags",
+				Problem: "this import was made without a server, and would erase: " + reason.List(losses[id], strings.Clone),
+				Fix:     fmt.Sprintf("import again with --server, or delete the tag %s to apply the document as it is", importer.UnmergedTag),
+			})
+		}
+	}
+	return v.Err()
+}
+
+// refusableDocumentAdvice names the stored routers and exceptions that would be refused if they
+// were sent again. They keep their stored meaning.
+func refusableDocumentAdvice(st *policy.State, clusterASN flowspec.ASN) []*pb.Advice {
+	var routers, exceptions []string
+	for r := range st.Routers() {
+		if len(r.CheckSession(clusterASN)) > 0 {
+			routers = append(routers, r.Name)
+		}
+	}
+	isAmbiguous := func(m flowspec.Match) bool { return userinput.CheckConditions(m) != nil }
+	for x := range st.Exceptions(st.At()) {
+		if slices.ContainsFunc(x.Withdrawal.Matches, isAmbiguous) {
+			exceptions = append(exceptions, x.ID())
+		}
+	}
+	return slices.Concat(
+		collectorhealth.NewAdvice("router_needs_ibgp", routers,
+			"Routers whose documents need iBGP, but which are in another AS than the nodes: %s. "+
+				"They drop or leak routes, and tidegate apply refuses these documents. tidegate peers says what to change."),
+		collectorhealth.NewAdvice("ambiguous_exception", exceptions,
+			"Exceptions with an ambiguous match, which may spare more traffic than was meant: %s. "+
+				"Review them with tidegate mitigation exception list, and add them again."))
+}
