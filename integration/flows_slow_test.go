@@ -74,7 +74,8 @@ sampling_rate[sflow]: 10
 			rates = append(rates, e.address+"=1")
 		}
 	}
-	collector, err := s.edge.Start("flows", binary, "flows", "--listen", strings.Join(listen, ","), "--sampling", strings.Join(rates, ","), "--data", s.edge.Dir()+"/flows")
+	collector, err := s.edge.Start("flows", binary, "flows", "--listen", strings.Join(listen, ","), "--from", "10.9.0.0/24",
+		"--sampling", strings.Join(rates, ","), "--data", s.edge.Dir()+"/flows")
 	if err != nil {
 		t.Fatal(err)
 	}

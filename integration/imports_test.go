@@ -122,7 +122,7 @@ var layers = []layer{
 	// The controller returns the speaker's status as a type of bgp/wanted, so api imports that
 	// package.
 	{path: "api", may: []string{
-		"bgp/config/acl", "internal/incident/transit/...",
+		"bgp/config/acl", "internal/importer", "internal/incident/transit/...",
 		"api/auth", "api/client", "api/internal/convert", "api/offline", "bgp/flowspec", "bgp/wanted", "controller",
 		"internal/monitor/certwatch", "internal/config/manifest", "internal/traffic/signature", "internal/flow", "internal/lib/format",
 		"internal/detect/rollout", "internal/monitor/canary", "internal/monitor/counters", "internal/monitor/linkusage", "internal/monitor/collectorhealth", "internal/incident/...", "internal/monitor/upstream", "internal/traffic/impact",
@@ -318,6 +318,7 @@ var layers = []layer{
 	{path: "internal/report/plot", may: []string{"internal/lib/format", "proto/tidegate/v1"}},
 	{path: "internal/lib/signing"},
 	{path: "internal/lib/atomicfile"},
+	{path: "internal/lib/plaintext"},
 	{path: "internal/lib/sleep"},
 	{path: "internal/lib/skew"},
 	{path: "internal/lib/tunnel"},
@@ -364,7 +365,7 @@ var layers = []layer{
 
 // helpers lists small packages that import at most bgp/flowspec. Every layer may import them,
 // except that a pure layer may import only the pure ones.
-var helpers = []string{"internal/display", "internal/config/spelling", "internal/lib/atomicfile", "internal/flow/topdst", "internal/flow/missingfields", "internal/lib/format", "internal/line/congestion", "internal/lib/sleep", "internal/lib/skew", "internal/lib/tunnel", "internal/config/userinput", "policy/ident"}
+var helpers = []string{"internal/display", "internal/config/spelling", "internal/lib/atomicfile", "internal/flow/topdst", "internal/flow/missingfields", "internal/lib/format", "internal/line/congestion", "internal/lib/plaintext", "internal/lib/sleep", "internal/lib/skew", "internal/lib/tunnel", "internal/config/userinput", "policy/ident"}
 
 // pureStandard lists the standard library packages that a pure package may import. It excludes I/O,
 // randomness, logging and anything that blocks. Package time is listed for durations, and the

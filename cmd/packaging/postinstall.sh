@@ -21,6 +21,7 @@ fi
 if [ -n "$running" ]; then
 	cat <<'TEXT'
 tidegate: nothing was restarted; this node still runs the version before. On one node after the other, the leader last:
+  tidegate check -c /etc/tidegate/node.yaml     # first change what it names
   systemctl restart tidegate tidegate-speaker   # routers keep the rules
   systemctl try-restart tidegate-flows          # baselines are kept
   tidegate cluster status                       # go on when all nodes serve
@@ -33,7 +34,8 @@ TEXT
 elif [ -e /etc/tidegate/enforce.yaml ]; then
 	cat <<'TEXT'
 tidegate: nothing was restarted. To run this version on the router:
-  systemctl restart tidegate-enforce   # the kernel keeps filtering
+  tidegate check -c /etc/tidegate/enforce.yaml   # first change what it names
+  systemctl restart tidegate-enforce             # the kernel keeps filtering
 TEXT
 else
 	cat <<'TEXT'

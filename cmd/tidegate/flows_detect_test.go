@@ -41,6 +41,8 @@ func TestInitSetsUpDetectionAndBadFlagsAreRejected(t *testing.T) {
 		"flows --kafka 127.0.0.1:1 --kafka-user me":                   "password file",
 		"flows --kafka 127.0.0.1:1 --kafka-ca DIR/node.yaml":          "no PEM certificate",
 		"flows --kafka 127.0.0.1:1 --detect":                          "needs --from",
+		"flows --kafka 127.0.0.1:1":                                   "needs --from",
+		"flows --listen :0":                                           "needs --from",
 		"flows --observe":                                             "need --detect",
 		"flows --detect --listen :0":                                  "needs --from",
 		"flows --detect --listen :0 --from 0.0.0.0/0":                 "forged flows",

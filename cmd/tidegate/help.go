@@ -118,7 +118,7 @@ type flagGroup struct{ title, names string }
 // any. Related commands share their sections, and each shows only the flags that it defines.
 func flagGroupsOf(c *cobra.Command) []flagGroup {
 	const common = "Common flags"
-	kafka := flagGroup{"Kafka", "kafka kafka-topic kafka-tls kafka-ca kafka-cert kafka-key kafka-user kafka-password-file kafka-sasl"}
+	kafka := flagGroup{"Kafka", "kafka kafka-topic kafka-tls kafka-ca kafka-cert kafka-key kafka-user kafka-password-file kafka-sasl allow-plaintext"}
 	switch cli.RelativeCommandPath(c.Root(), c) {
 	case "mitigation start", "mitigation preview", "mitigation change":
 		return []flagGroup{

@@ -40,6 +40,13 @@ func TestRouterSetupFlagsAppearInPrintedConfig(t *testing.T) {
 		{"rules", "edge1 --format frr --node n1=198.51.100.1", "neighbor 198.51.100.1 peer-group tidegate-edge1", 0},
 		{"upper case", "edge1 --format FRR --node n1=198.51.100.1", "address-family ipv4 flowspec", 0},
 		{"interfaces", "edge1 --format junos --inside ae1.7 --node n1=198.51.100.1", "interfaces ae1 unit 7 family inet filter group 134", 0},
+		{"Junos without interfaces", "edge1 --format junos --node n1=198.51.100.1", "--outside or --inside is missing", 2},
+		{"IOS XR without interfaces", "edge1 --format iosxr --node n1=198.51.100.1", "--inside is missing", 2},
+		{"interfaces chosen on the router", "edge1 --format junos --keep-interfaces --node n1=198.51.100.1", "term-order standard", 0},
+		{"a reflector needs no interfaces", "rr1 --format junos --node n1=198.51.100.1", "cluster", 0},
+		{"Linux without a password", "edge1 --format enforce --outside eth1 --node n1=198.51.100.1", "add password_secret: edge1", 2},
+		{"Linux may lack a password", "edge1 --format enforce --outside eth1 --allow-no-password --node n1=198.51.100.1", "allow_no_password: true", 0},
+		{"--out for another format", "edge1 --format frr --out x --node n1=198.51.100.1", "only to --format enforce", 2},
 		{"no format", "edge1 --node n1=198.51.100.1", "--format is missing", 2},
 		{"an unknown format", "edge1 --format ios --node n1=198.51.100.1", `"ios" is not a supported format; use junos, iosxr`, 2},
 		{"an unknown router", "edge2 --format frr --node n1=198.51.100.1", "available routers: edge1, holes, rr1, transit", 2},
@@ -69,5 +76,23 @@ func TestRouterSetupFlagsAppearInPrintedConfig(t *testing.T) {
 				t.Errorf("exit code %d, want %d and %q in:\n%s", code, tt.code, tt.want, stdout+stderr)
 			}
 		})
+	}
+}
+
+// TestApplyRefusesRouterThatNeedsIBGP checks documents that cannot work in another AS than the
+// nodes', which is 65001.
+func TestApplyRefusesRouterThatNeedsIBGP(t *testing.T) {
+	s := newShell(t)
+	const router = "{kind: Router, name: r, address: 127.0.0.1, port: 1, asn: 65010, max_prefix: 100, "
+	for rest, want := range map[string]string{
+		"group: edge, profile: gobgp, validation: ibgp-9117}": "drops every rule",
+		"carries: upstream, discard_ipv4: 192.0.2.66}":        "so that the session is iBGP",
+	} {
+		for _, command := range []string{"plan", "apply"} {
+			code, _, stderr := s.run(s.pki.Admin, router+rest, command, "-f", "-")
+			if code != 2 || !strings.Contains(strings.Join(strings.Fields(stderr), " "), want) {
+				t.Errorf("%s of %s: exit code %d and %q, want 2 and %q", command, rest, code, stderr, want)
+			}
+		}
 	}
 }

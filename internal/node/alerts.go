@@ -69,7 +69,11 @@ func readAlerts(s *strict.Section, secrets map[string]string, server Mail) Alert
 	if !(a.MaxLoss > 0 && a.MaxLoss <= 100) {
 		sub.AddProblem("max_loss_percent", "is %v; write a number above 0, up to 100", a.MaxLoss)
 	}
+	allowed := readPlaintextHosts(sub)
 	for _, item := range sub.Texts("alertmanager") {
+		if err := allowed.checkURL(item.Value, a.Token != "" || a.Secret != ""); err != nil {
+			item.AddProblem("%s", err)
+		}
 		if !isHTTPURL(item.Value) {
 			// Do not quote the URL in the message, because it may contain a password.
 			item.AddProblem("is not a valid URL such as http://127.0.0.1:9093; for basic authentication write user and secret")
@@ -80,6 +84,9 @@ func readAlerts(s *strict.Section, secrets map[string]string, server Mail) Alert
 		w := AlertWebhook{URL: one.Text("url"), Secret: readSecretName(one, "secret", secrets)}
 		if !isHTTPURL(w.URL) {
 			one.AddProblem("url", "must be a URL without credentials, such as https://ops.example.net/alerts")
+		}
+		if err := allowed.checkURL(w.URL, false); err != nil { // The signing key is never sent.
+			sub.AddProblem("webhooks", "%s", err)
 		}
 		if w.Secret == "" {
 			one.AddProblem("secret", "is missing; write the name of the secret that signs the requests")

@@ -23,7 +23,7 @@ func TestReadAlerts(t *testing.T) {
 		{"higher max_through_percent", "  alertmanager: [\"http://127.0.0.1:9093\"]\n  max_through_percent: 12.5\n", Alerts{Alertmanagers: []string{"http://127.0.0.1:9093"}, MaxThrough: 12.5, MaxLoss: 10}, ""},
 		{"max_loss_percent above 100", "  alertmanager: [\"http://am\"]\n  max_loss_percent: 101\n", Alerts{}, "alerts.max_loss_percent: is 101"},
 		{"max_through_percent of 0", "  alertmanager: [\"http://127.0.0.1:9093\"]\n  max_through_percent: 0\n", Alerts{}, "alerts.max_through_percent: is 0; write a number above 0, up to 100"},
-		{"basic authentication", "  alertmanager: [\"http://am\"]\n  user: u\n  secret: am\n", Alerts{Alertmanagers: []string{"http://am"}, User: "u", Secret: "am", MaxThrough: 5, MaxLoss: 10}, ""},
+		{"basic authentication", "  alertmanager: [\"https://am\"]\n  user: u\n  secret: am\n", Alerts{Alertmanagers: []string{"https://am"}, User: "u", Secret: "am", MaxThrough: 5, MaxLoss: 10}, ""},
 		{"a user and a token", "  user: u\n  secret: am\n  token: am\n", Alerts{}, "alerts.token: cannot be combined"},
 		{"no receiver", "  token: am\n", Alerts{}, "alerts.alertmanager: is missing"},
 		{"only mail", "  mail: [a@example.net, a@example.net]\n  mail_severity: page\nmail: {server: \"localhost:25\", from: b@example.net}\n", Alerts{

@@ -71,6 +71,9 @@ func readFlows(s *strict.Section, dir string, secrets map[string]string) Flows {
 			// Do not quote the URL in the message, because it may contain a password.
 			c.AddProblem("url", "must be a URL without credentials, such as http://127.0.0.1:8123")
 		}
+		if err := readPlaintextHosts(c).checkURL(f.ClickHouse.URL, f.ClickHouse.PasswordSecret != ""); err != nil {
+			c.AddProblem("url", "%s", err)
+		}
 		c.RejectUnknownKeys()
 	}
 	if n, ok := sub.Subsection("nfdump"); ok {

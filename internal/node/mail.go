@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/internal/config/strict"
 	"github.com/tidegate/tidegate/internal/incident/history"
+	"github.com/tidegate/tidegate/internal/lib/plaintext"
 	"github.com/tidegate/tidegate/internal/notify/mail"
 	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -87,7 +88,7 @@ func (m *Mail) readTLS(sub *strict.Section, dir string) {
 		sub.AddProblem("tls", "is %q; write starttls, implicit or none", m.TLS)
 	case m.CA != "" || m.ServerName != "":
 		sub.AddProblem("tls", "is none, so no certificate is checked; remove either tls, or ca and server_name")
-	case m.User != "" && !mail.IsLoopback(host):
+	case m.User != "" && !plaintext.IsLoopback(host):
 		sub.AddProblem("tls", "is none, which would send the password unencrypted; remove either tls, or user and secret")
 	}
 }

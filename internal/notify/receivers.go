@@ -148,8 +148,8 @@ func (n *Notifier) post(ctx context.Context, to *receiver, body []byte) error {
 	defer func() { _ = resp.Body.Close() }() // The relevant part of the body has been read by then.
 	to.clock.ObserveDate(resp.Header.Get("Date"), sent, n.deps.Now())
 	if resp.StatusCode/100 != 2 {
-		text, err := io.ReadAll(io.LimitReader(resp.Body, 200))
-		return errors.Join(fmt.Errorf("the receiver returned %s: %s", resp.Status, text), err)
+		text, err := io.ReadAll(io.LimitReader(resp.Body, maxErrorBody))
+		return errors.Join(fmt.Errorf("the receiver returned %s: %.200s", resp.Status, withoutSecrets(string(text), req)), err)
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -19,6 +20,7 @@ import (
 	"golang.org/x/text/unicode/norm"
 
 	"github.com/tidegate/tidegate/api/auth"
+	"github.com/tidegate/tidegate/internal/lib/plaintext"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 )
@@ -77,7 +79,7 @@ func newOIDCClient(cfg Provider, callback string) *oidcClient {
 		}
 	}
 	cfg.Scopes = scopes
-	return &oidcClient{cfg: cfg, callbackURL: callback, client: &http.Client{Timeout: providerTimeout}}
+	return &oidcClient{cfg: cfg, callbackURL: callback, client: &http.Client{Timeout: providerTimeout, Transport: plaintext.Transport{}}}
 }
 
 // authFlow holds the state of an OIDC sign-in in progress: the state parameter, the nonce, the PKCE
@@ -92,6 +94,14 @@ func (p *oidcClient) oauthConfig(ctx context.Context) (*oauth2.Config, *oidc.Pro
 		var err error
 		if found, err = oidc.NewProvider(oidc.ClientContext(ctx, p.client), p.cfg.Issuer); err != nil {
 			return nil, nil, fmt.Errorf("cannot read the provider's discovery document: %w", err)
+		}
+		// Users type their passwords into the provider's page.
+		page, err := url.Parse(found.Endpoint().AuthURL)
+		if err == nil {
+			err = plaintext.CheckURL(page, true, "configure the provider to name only https URLs")
+		}
+		if err != nil {
+			return nil, nil, fmt.Errorf("cannot use the provider's sign-in page: %w", err)
 		}
 		p.discovered.Store(found)
 	}

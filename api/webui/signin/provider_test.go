@@ -1,6 +1,7 @@
 package signin
 
 import (
+	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -461,5 +462,19 @@ func TestCustomerSessionEndsOnRevocationOrDeletion(t *testing.T) {
 		if s.apply(change); !strings.HasPrefix(before, "customer/uni-a/bob") || b.identity() != "nobody" {
 			t.Errorf("%s: signed in as %s before and %s after, want customer/uni-a/bob and then no session", name, before, b.identity())
 		}
+	}
+}
+
+// TestOIDCClientSendsNothingInClear checks an endpoint that a discovery document or a redirect might
+// name. The context is cancelled, so no connection is opened in any case.
+func TestOIDCClientSendsNothingInClear(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://login.test/token", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := newOIDCClient(Provider{}, "").client.Do(r); err == nil || !strings.Contains(err.Error(), "in clear") {
+		t.Errorf("Do(%s) = %v, want a refusal", r.URL, err)
 	}
 }

@@ -59,6 +59,9 @@ type Node struct {
 	// Address is the source address from which the node connects to the router. It is the zero Addr
 	// if unknown.
 	Address netip.Addr
+	// API is the address of the node's API, host:port, to which a Linux router reports. It is empty
+	// if unknown.
+	API string
 }
 
 // Config describes a router's BGP sessions with the nodes.

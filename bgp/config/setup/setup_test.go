@@ -29,7 +29,7 @@ func flowSpecConfig() Config {
 	return Config{
 		Router:    wanted.Router{Name: "edge1", Address: address("192.0.2.11"), ASN: ourASN, Carries: wanted.FlowSpec, IPv4: true, IPv6: true},
 		Validates: true, MaxPrefix: 3000, NodeASN: ourASN,
-		Nodes: []Node{{"n1", address("192.0.2.1")}, {"n2", address("192.0.2.2")}},
+		Nodes: []Node{{Name: "n1", Address: address("192.0.2.1")}, {Name: "n2", Address: address("192.0.2.2")}},
 	}
 }
 
@@ -50,7 +50,7 @@ func rtbhConfig() Config {
 		Name: "edge1-blackholes", Address: address("2001:db8::11"), ASN: 65010, Carries: wanted.RTBH, IPv4: true, IPv6: true,
 		DiscardIPv4: address("192.0.2.1"), DiscardIPv6: address("100::1"), TTLSecurity: true,
 	}
-	c.Validates, c.MaxPrefix, c.Nodes = false, 100, []Node{{"n1", address("2001:db8::1")}}
+	c.Validates, c.MaxPrefix, c.Nodes = false, 100, []Node{{Name: "n1", Address: address("2001:db8::1")}}
 	return c
 }
 

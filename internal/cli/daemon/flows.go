@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,6 +24,7 @@ import (
 	"github.com/tidegate/tidegate/internal/collector/heartbeat"
 	"github.com/tidegate/tidegate/internal/config/spelling"
 	"github.com/tidegate/tidegate/internal/flow/kafka"
+	"github.com/tidegate/tidegate/internal/lib/plaintext"
 	"github.com/tidegate/tidegate/internal/lib/tunnel"
 	"github.com/tidegate/tidegate/internal/node"
 )
@@ -67,7 +69,7 @@ func (o *flowsFlags) addFlags(f *pflag.FlagSet) {
 	o.flags = f
 	o.kafka.addFlags(f)
 	f.StringSliceVar(&o.cfg.Listen, "listen", []string{"127.0.0.1:2055", "127.0.0.1:4739", "127.0.0.1:6343"}, "UDP addresses to receive flows on, host:port; with --kafka, none by default")
-	f.StringSliceVar(&o.from, "from", nil, "addresses or prefixes of the routers allowed to send flows (default: all)")
+	f.StringSliceVar(&o.from, "from", nil, "addresses or prefixes of the routers allowed to send flows; required beyond loopback")
 	f.StringSliceVar(&o.sampling, "sampling", nil,
 		"override the sampling rate that routers export: ADDRESS=1000 means 1:1000; use 1 for unsampled flows")
 	f.StringVar(&o.queryAddress, "answer", "127.0.0.1:7490", "listen address of the API that nodes query, host:port")
@@ -126,19 +128,38 @@ func (o *flowsFlags) parse() error {
 	if err != nil {
 		return usageError("--answer %q is not host:port, e.g. 127.0.0.1:7490", o.queryAddress)
 	}
-	if o.queryTLSDir == "" && !isLoopbackHost(host) {
+	if o.queryTLSDir == "" && !plaintext.IsLoopback(host) {
 		return usageError("--answer %q can be reached from other machines, so it requires --answer-tls: "+
 			"a directory with a member/NAME certificate (see tidegate pki issue)", o.queryAddress)
 	}
 	// Recent flows get five eighths of the memory. Half of the rest is headroom for the garbage
 	// collector, and the other half holds the hourly totals.
 	o.cfg.Memory = o.memory << 20 * 5 / 8
-	return o.detection.parse(&o.cfg, o.kafka.isEnabled())
+	return cmp.Or(o.checkExporters(), o.detection.parse())
 }
 
-func isLoopbackHost(host string) bool {
-	ip, err := netip.ParseAddr(host)
-	return host == "localhost" || err == nil && ip.IsLoopback()
+// checkExporters requires --from if flows can arrive from other machines. Forged flows could start
+// mitigations with --detect. Without it, they still shape the nodes' signatures and estimates.
+func (o *flowsFlags) checkExporters() error {
+	var source string
+	if o.kafka.isEnabled() {
+		source = "--kafka" // akvorado passes on forged flows too.
+	}
+	for _, address := range o.cfg.Listen {
+		// The collector rejects a malformed address.
+		if host, _, err := net.SplitHostPort(address); err == nil && !plaintext.IsLoopback(host) {
+			source = "--listen " + address
+		}
+	}
+	switch {
+	case source == "":
+		return nil
+	case len(o.cfg.From) == 0:
+		return &client.UsageError{Text: source + " needs --from, because anyone could send forged flows; list the routers' addresses"}
+	case o.detection.enabled:
+		return RejectWildcardExporters("--from", o.cfg.From)
+	}
+	return nil
 }
 
 // ParseExporterPrefixes parses the exporter addresses or prefixes of a flag. The flag's name is
@@ -268,6 +289,7 @@ func (o *kafkaFlags) addFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.User, "kafka-user", "", "SASL user")
 	f.StringVar(&o.PasswordFile, "kafka-password-file", "", "file with the SASL password")
 	f.StringVar(&o.Mechanism, "kafka-sasl", defaultSASLMechanism, "SASL mechanism: plain, scram-sha-256 or scram-sha-512")
+	f.BoolVar(&o.AllowPlaintext, "allow-plaintext", false, "send the flow source's password without TLS, even beyond loopback")
 }
 
 func (o *kafkaFlags) isEnabled() bool { return len(o.Brokers) > 0 }

@@ -8,7 +8,6 @@ import (
 	"io"
 	"log/slog"
 	"math/rand/v2"
-	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -49,9 +48,8 @@ type detectFlags struct {
 	settings   detect.Settings
 }
 
-// parse validates the detection flags and reads the file named by --detect-config. It requires
-// --from if flows can arrive from other machines, because forged flows could start mitigations.
-func (o *detectFlags) parse(cfg *collector.Config, fromKafka bool) error {
+// parse validates the detection flags and reads the file named by --detect-config.
+func (o *detectFlags) parse() error {
 	if !o.enabled {
 		usesDetectFlags := o.observe || o.configFile != "" || o.shardText != "" || len(o.mergeFiles) > 0
 		if usesDetectFlags {
@@ -69,26 +67,6 @@ func (o *detectFlags) parse(cfg *collector.Config, fromKafka bool) error {
 	if o.name != "" && !isCollectorName(o.name) {
 		return &client.UsageError{Text: fmt.Sprintf("--name %q is not a valid name; "+
 			"use a short ASCII name without spaces, such as paris-1", o.name)}
-	}
-	if fromKafka && len(cfg.From) == 0 {
-		return &client.UsageError{Text: "--detect with --kafka needs --from: akvorado passes on forged flows too; list the routers' addresses"}
-	}
-	if fromKafka {
-		if err := RejectWildcardExporters("--from", cfg.From); err != nil {
-			return err
-		}
-	}
-	for _, address := range cfg.Listen {
-		if host, _, err := net.SplitHostPort(address); err != nil || isLoopbackHost(host) {
-			// A loopback address needs no --from, and the collector rejects a malformed address.
-			continue
-		}
-		if len(cfg.From) == 0 {
-			return &client.UsageError{Text: fmt.Sprintf("--detect on %s needs --from: forged flows could start mitigations; list the routers' addresses", address)}
-		}
-		if err := RejectWildcardExporters("--from", cfg.From); err != nil {
-			return err
-		}
 	}
 	if o.configFile != "" {
 		data, err := readDetectConfig(o.configFile)

@@ -25,6 +25,7 @@ import (
 	"github.com/tidegate/tidegate/internal/config/manifest"
 	"github.com/tidegate/tidegate/internal/flow/clickhouse"
 	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/lib/plaintext"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -89,7 +90,7 @@ func flowsReplayCommand(a *cli.App) *cobra.Command {
 	f.StringArrayVar(&o.inventory.Files, "inventory", nil,
 		"file or directory with documents, or - for standard input; repeatable (default: the cluster's documents)")
 	f.StringVar(&o.since, "since", "", "skip flows before this time, or this long ago, such as 24h")
-	f.StringVar(&o.until, "until", "", "stop at this time, or this long ago")
+	f.StringVar(&o.until, "until", "", "stop at this time, after this day, or this long ago")
 	f.StringVar(&o.store.URL, "clickhouse", "", "URL of akvorado's ClickHouse, such as http://127.0.0.1:8123; needs --since")
 	f.StringVar(&o.store.User, "clickhouse-user", "", "ClickHouse user")
 	f.StringVar(&o.passwordFile, "clickhouse-password-file", "", "file with the ClickHouse password")
@@ -231,6 +232,12 @@ func openReplaySources(ctx context.Context, a *cli.App, o *ReplayFlags, paths []
 	if err != nil || address.User != nil || address.Host == "" {
 		// The error omits the URL, because it may contain a password.
 		return nil, &client.UsageError{Text: "--clickhouse must be a URL without credentials, such as http://127.0.0.1:8123"}
+	}
+	if !o.kafka.AllowPlaintext { // Both sources share the flag.
+		const remedy = "use https, or add --allow-plaintext if you trust the path"
+		if err := plaintext.CheckURL(address, o.passwordFile != "", remedy); err != nil {
+			return nil, &client.UsageError{Text: "--clickhouse: " + err.Error()}
+		}
 	}
 	if o.passwordFile != "" {
 		password, err := os.ReadFile(o.passwordFile)

@@ -32,6 +32,10 @@ For a router with carries: upstream, it also prints the routing policies that pa
 providers: the import policy for the nodes, the export policy for each provider, and the filter that
 blocks these routes toward all other neighbours.
 
+For a Linux router, --out writes all files of its service. If the local node lacks the secret that
+password_secret names, it generates one and adds it to the node's config file.
+
+  tidegate router setup edge1 --format enforce --outside eth1 --out edge1
   tidegate router setup edge1 --format junos --inside ae10.0,ae11.0 > edge1.txt
   tidegate router setup edge1 --format frr -f routers.yaml --asn 65001 --node n1=192.0.2.1   without a cluster`
 
@@ -62,6 +66,9 @@ type setupFlags struct {
 	inside  []string
 	clients []string
 	again   bool
+
+	keepInterfaces, noPassword bool
+	out, nodeConfig            string
 }
 
 func routerSetupCommand(a *cli.App) *cobra.Command {
@@ -97,12 +104,27 @@ func routerSetupCommand(a *cli.App) *cobra.Command {
 			if err := f.applyTo(&config); err != nil {
 				return err
 			}
-			text, manualSteps, err := renderSetup(format, config)
+			text, manualSteps, err := f.render(format, config)
 			if err != nil {
 				return err
 			}
+			if f.out != "" {
+				steps, err := f.writeEnforcerFiles(a, &config, text)
+				if err != nil {
+					return err
+				}
+				manualSteps = append(manualSteps, steps...)
+			}
 			done, err := p.PrintValueIfStructured(printedSetup{Router: args[0], Format: string(format), Text: text, ByHand: append([]string{}, manualSteps...)})
-			if !done {
+			if done {
+				return err
+			}
+			if format == enforceFormat { // Nobody reads a file that is piped to the router.
+				for _, step := range manualSteps {
+					a.PrintNotice("to do: " + step)
+				}
+			}
+			if f.out == "" {
 				_, err = a.Stdout.Write([]byte(text))
 			}
 			return err
@@ -119,22 +141,48 @@ func routerSetupCommand(a *cli.App) *cobra.Command {
 		"read the documents from a file, directory or standard input instead of the cluster; requires --asn and --node")
 	c.Flags().BoolVar(&f.again, "again", false,
 		"do not shut down the upstream sessions; use it if the router already has this configuration, with all export policies")
+	c.Flags().BoolVar(&f.keepInterfaces, "keep-interfaces", false,
+		"instead of --outside or --inside: you have already chosen the interfaces on the router (junos, iosxr)")
+	c.Flags().StringVar(&f.out, "out", "", "write the config file, the BGP password and a certificate to this directory (enforce)")
+	c.Flags().StringVarP(&f.nodeConfig, "config", "c", "", "with --out: the node's config file (default: that of the local node)")
+	c.Flags().BoolVar(&f.noPassword, "allow-no-password", false, "accept BGP sessions without a password (enforce)")
 	c.Flags().Uint32Var(&f.asn, "asn", 0, "AS number of the nodes (default: as reported by the nodes)")
 	return c
 }
 
-// renderSetup returns the router configuration in the given format, and the steps that the operator
-// must do manually.
-func renderSetup(format setup.Format, c setup.Config) (text string, manualSteps []string, err error) {
+// render returns the router configuration in the given format, and the steps that the operator must
+// do manually.
+func (f *setupFlags) render(format setup.Format, c setup.Config) (text string, manualSteps []string, err error) {
 	if c.CarriesDiversions() && format != setup.BIRD {
 		return "", nil, &client.UsageError{Text: fmt.Sprintf("%s carries diversions, for which only --format bird is available; on other routers, "+
 			"import its routes into a separate table that forwards nothing: docs/guide/providers.md#divert-a-prefix-to-a-scrubbing-centre", c.Router.Name)}
 	}
 	if format == enforceFormat {
-		return renderEnforcerConfig(&c)
+		return f.renderEnforcerConfig(&c)
+	}
+	if err := f.requireInterfaces(format, &c); err != nil {
+		return "", nil, err
 	}
 	text, manualSteps = setup.Print(format, c)
 	return text, manualSteps, nil
+}
+
+// requireInterfaces returns a usage error if a router that enforces rules would do so on all its
+// interfaces or on none. The other formats print a placeholder, which no router accepts.
+func (f *setupFlags) requireInterfaces(format setup.Format, c *setup.Config) error {
+	enforces := c.Router.Carries == wanted.FlowSpec && !c.Provider && c.Reflects == 0
+	if !enforces || f.keepInterfaces || len(c.Outside)+len(c.Inside) > 0 {
+		return nil
+	}
+	const remedy = "name the interfaces to customers and the core with --inside, or add --keep-interfaces if you have chosen them on the router"
+	switch format {
+	case setup.Junos:
+		return &client.UsageError{Text: "--outside or --inside is missing, so rules would also act on traffic between customers; " + remedy}
+	case setup.IOSXR:
+		return &client.UsageError{Text: "--inside is missing, so rules would act nowhere; " + remedy}
+	default:
+		return nil
+	}
 }
 
 func setupFormatNames() string {
@@ -154,6 +202,9 @@ func (f *setupFlags) validate() (setup.Format, error) {
 			problem = "--format is missing"
 		}
 		return "", &client.UsageError{Text: problem + "; use " + setupFormatNames()}
+	}
+	if format != enforceFormat && (f.out != "" || f.noPassword) {
+		return "", &client.UsageError{Text: "--out and --allow-no-password apply only to --format enforce"}
 	}
 	outside, inside := format.Lists()
 	outside = outside || format == enforceFormat
@@ -257,7 +308,7 @@ func fetchSetupConfig(ctx context.Context, c *client.Client, name string) (setup
 				return setup.Config{}, err
 			}
 		}
-		config.Nodes = append(config.Nodes, setup.Node{Name: n.GetId(), Address: sessionSourceAddress(n, &config.Router)})
+		config.Nodes = append(config.Nodes, setup.Node{Name: n.GetId(), Address: sessionSourceAddress(n, &config.Router), API: n.GetApiAddress()})
 	}
 	return config, nil
 }
@@ -332,12 +383,11 @@ func (f *setupFlags) applyTo(c *setup.Config) error {
 		if to := c.Router.Address; a.Is4() != to.Is4() {
 			return &client.UsageError{Text: fmt.Sprintf("--node: %s cannot connect to %s, the address of %s: one is IPv4, the other IPv6", a, to, c.Router.Name)}
 		}
-		node := setup.Node{Name: name, Address: a}
 		if i := slices.IndexFunc(c.Nodes, func(n setup.Node) bool { return n.Name == name }); i >= 0 {
-			c.Nodes[i] = node
+			c.Nodes[i].Address = a
 			continue
 		}
-		c.Nodes = append(c.Nodes, node)
+		c.Nodes = append(c.Nodes, setup.Node{Name: name, Address: a})
 	}
 	if err := f.addReflectorClients(c); err != nil {
 		return err

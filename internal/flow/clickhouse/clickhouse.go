@@ -35,6 +35,7 @@ type Config struct {
 // Store queries a ClickHouse table of flows. It implements flow.Store and flow.Sampler.
 type Store struct {
 	cfg     Config
+	server  string // the URL without its query, which may hold a password; for messages
 	client  *http.Client
 	maxRows int // flow.MaxRows, except in tests
 	flight  singleflight.Group
@@ -47,7 +48,8 @@ func New(cfg Config) *Store {
 		// The transport uses no proxy, because a proxy would see the password.
 		cfg.Transport = &http.Transport{TLSHandshakeTimeout: 10 * time.Second, IdleConnTimeout: time.Minute}
 	}
-	return &Store{cfg: cfg, maxRows: flow.MaxRows, client: &http.Client{
+	server, _, _ := strings.Cut(cfg.URL, "?")
+	return &Store{cfg: cfg, server: server, maxRows: flow.MaxRows, client: &http.Client{
 		Transport: cfg.Transport,
 		// Redirects are not followed, because the password is meant for one server only.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
@@ -87,7 +89,7 @@ func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, erro
 	query := source.buildQuery(q)
 	if len(query.text) > maxQuerySize {
 		return nil, fmt.Errorf("cannot query ClickHouse at %s: the query has %d bytes, but the limit is %d; query fewer prefixes",
-			s.cfg.URL, len(query.text), maxQuerySize)
+			s.server, len(query.text), maxQuerySize)
 	}
 	out.Unknown = query.unknown
 	err = s.runQuery(ctx, query.text, func(cells []cell) error {
@@ -107,7 +109,7 @@ func (s *Store) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, erro
 		} else if !found {
 			return nil, fmt.Errorf("%w: table %s.%s of ClickHouse at %s is empty from %s to %s; "+
 				"check that akvorado is running, and how long it keeps flows",
-				flow.ErrNoFlows, s.cfg.Database, s.cfg.Table, s.cfg.URL, q.From.UTC().Format(time.RFC3339), q.To.UTC().Format(time.RFC3339))
+				flow.ErrNoFlows, s.cfg.Database, s.cfg.Table, s.server, q.From.UTC().Format(time.RFC3339), q.To.UTC().Format(time.RFC3339))
 		}
 	}
 	return out, nil
@@ -160,13 +162,13 @@ func (s *Store) loadTables(ctx context.Context) (all, hours table, err error) {
 	if len(all.hasColumn) == 0 {
 		return all, hours, fmt.Errorf("ClickHouse at %s shows no table %s.%s to user %q: "+
 			"check the database and table names, or grant SELECT on the table",
-			s.cfg.URL, s.cfg.Database, s.cfg.Table, cmp.Or(s.cfg.User, "default"))
+			s.server, s.cfg.Database, s.cfg.Table, cmp.Or(s.cfg.User, "default"))
 	}
 	for _, name := range []string{"TimeReceived", "SamplingRate", "Packets", "Bytes", "EType"} {
 		if !all.hasColumn[name] {
 			return all, hours, fmt.Errorf("cannot use table %s.%s of ClickHouse at %s: it has no column %s; "+
 				"specify the database and table that hold akvorado's flows",
-				s.cfg.Database, s.cfg.Table, s.cfg.URL, name)
+				s.cfg.Database, s.cfg.Table, s.server, name)
 		}
 	}
 	return all, hours, nil

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"regexp"
 	"strings"
 
@@ -44,18 +45,26 @@ func (c *cell) UnmarshalJSON(b []byte) error {
 	return err
 }
 
+// post sends a query to ClickHouse. Its errors omit the URL, whose query may hold a password.
+func (s *Store) post(ctx context.Context, query string) (resp *http.Response, err error) {
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, s.cfg.URL, strings.NewReader(query))
+	if err == nil {
+		if s.cfg.User != "" || s.cfg.Password != "" {
+			r.SetBasicAuth(cmp.Or(s.cfg.User, "default"), s.cfg.Password)
+		}
+		resp, err = s.client.Do(r)
+	}
+	if withURL, ok := errors.AsType[*url.Error](err); ok {
+		err = withURL.Err
+	}
+	return resp, err
+}
+
 // runQuery sends a query to ClickHouse and calls the function row for each row of the result. If
 // runQuery returns an error, the caller must discard the rows that it has received.
 func (s *Store) runQuery(ctx context.Context, query string, row func([]cell) error) error {
-	wrap := func(err error) error { return fmt.Errorf("cannot query ClickHouse at %s: %w", s.cfg.URL, err) }
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, s.cfg.URL, strings.NewReader(query+" FORMAT JSONCompact"))
-	if err != nil {
-		return wrap(err)
-	}
-	if s.cfg.User != "" || s.cfg.Password != "" {
-		r.SetBasicAuth(cmp.Or(s.cfg.User, "default"), s.cfg.Password)
-	}
-	resp, err := s.client.Do(r)
+	wrap := func(err error) error { return fmt.Errorf("cannot query ClickHouse at %s: %w", s.server, err) }
+	resp, err := s.post(ctx, query+" FORMAT JSONCompact")
 	if err != nil {
 		return wrap(explainTimeout(ctx, err))
 	}

@@ -65,14 +65,7 @@ func (r *Reader) streamQuery(from, to time.Time) string {
 // ClickHouse sorts the flows in memory, so the period should be short.
 func (r *Reader) Stream(ctx context.Context, from, to time.Time, each func(time.Time, *decode.Flow) bool) error {
 	s := r.store
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, s.cfg.URL, strings.NewReader(r.streamQuery(from, to)))
-	if err != nil {
-		return err
-	}
-	if s.cfg.User != "" || s.cfg.Password != "" {
-		request.SetBasicAuth(cmp.Or(s.cfg.User, "default"), s.cfg.Password)
-	}
-	response, err := s.client.Do(request)
+	response, err := s.post(ctx, r.streamQuery(from, to))
 	if err != nil {
 		return err
 	}

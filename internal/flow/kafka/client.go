@@ -26,6 +26,8 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
+
+	"github.com/tidegate/tidegate/internal/lib/plaintext"
 )
 
 // DefaultTopic is akvorado's default topic name, including the schema version that akvorado
@@ -55,6 +57,36 @@ type Config struct {
 
 	User, PasswordFile string // both empty to disable SASL
 	Mechanism          string // plain, scram-sha-256 or scram-sha-512
+	// AllowPlaintext lets the mechanism plain send the password beyond loopback without TLS.
+	AllowPlaintext bool
+}
+
+func (c *Config) usesTLS() bool {
+	return c.TLS || c.CAFile != "" || c.CertFile != "" || c.KeyFile != ""
+}
+
+// NeedsLoopback reports whether the password would be sent in clear, so that only brokers on
+// loopback can be used. SCRAM never sends the password itself.
+func (c *Config) NeedsLoopback() bool {
+	return c.User != "" && strings.EqualFold(c.Mechanism, "plain") && !c.usesTLS() && !c.AllowPlaintext
+}
+
+// checkLoopback returns an error unless the address of a broker, host:port, is on loopback.
+func checkLoopback(broker string) error {
+	host, _, _ := net.SplitHostPort(broker) // An invalid address has no host, and is refused.
+	return plaintext.CheckHost(host, "add --kafka-tls or use SCRAM, or add --allow-plaintext if you trust the path")
+}
+
+// loopbackOnly restricts a SASL mechanism to brokers on loopback. Checking Config.Brokers is not
+// enough, because brokers advertise further addresses.
+type loopbackOnly struct{ sasl.Mechanism }
+
+// Authenticate implements sasl.Mechanism.
+func (m loopbackOnly) Authenticate(ctx context.Context, broker string) (sasl.Session, []byte, error) {
+	if err := checkLoopback(broker); err != nil {
+		return nil, nil, err
+	}
+	return m.Mechanism.Authenticate(ctx, broker)
 }
 
 // Check validates the configuration and the files that it names, without connecting to a broker.
@@ -71,6 +103,9 @@ func (c *Config) clientOptions() ([]kgo.Opt, error) {
 			// The error does not quote the value, because it may contain a password.
 			return nil, errors.New("a broker address is not in the form host:port, such as 127.0.0.1:9092")
 		}
+		if err := checkLoopback(broker); err != nil && c.NeedsLoopback() {
+			return nil, err
+		}
 	}
 	if c.Topic == "" {
 		return nil, errors.New("the topic is empty; akvorado's default is " + DefaultTopic)
@@ -80,8 +115,7 @@ func (c *Config) clientOptions() ([]kgo.Opt, error) {
 		kgo.DialTimeout(requestTimeout / 2), kgo.RequestRetries(1), kgo.MetadataMinAge(retryPause),
 		kgo.RetryBackoffFn(func(int) time.Duration { return retryPause }),
 	}
-	hasTLSFiles := c.CAFile != "" || c.CertFile != "" || c.KeyFile != ""
-	if c.TLS || hasTLSFiles {
+	if c.usesTLS() {
 		config, err := c.tlsConfig()
 		if err != nil {
 			return nil, err
@@ -92,6 +126,9 @@ func (c *Config) clientOptions() ([]kgo.Opt, error) {
 		mechanism, err := c.saslMechanism()
 		if err != nil {
 			return nil, err
+		}
+		if c.NeedsLoopback() {
+			mechanism = loopbackOnly{mechanism}
 		}
 		options = append(options, kgo.SASL(mechanism))
 	}

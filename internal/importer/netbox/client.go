@@ -10,7 +10,6 @@ import (
 	"hash"
 	"io"
 	"net/http"
-	"net/netip"
 	"net/url"
 	"strconv"
 	"strings"
@@ -18,6 +17,8 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/tidegate/tidegate/internal/lib/plaintext"
 )
 
 // Client reads object lists from the NetBox REST API. Its request errors are gRPC status errors,
@@ -69,12 +70,14 @@ func New(address, token string, allowPlaintext bool) (*Client, error) {
 		return nil, errors.New("the URL contains a password, which other users can see in the process list; pass a token with --token-file")
 	}
 	token = authorizationHeader(token)
-	if token != "" && base.Scheme == "http" && !allowPlaintext && !isLoopback(base.Hostname()) {
-		return nil, fmt.Errorf("the token would cross the network to %s in clear; use https, or add --allow-plaintext if you trust the path", base.Host)
-	}
 	base.Path = strings.TrimSuffix(strings.TrimSuffix(base.Path, "/"), "/api")
 	base.RawQuery = ""
 	base.Fragment = ""
+	if !allowPlaintext {
+		if err := plaintext.CheckURL(base, token != "", "use https, or add --allow-plaintext if you trust the path"); err != nil {
+			return nil, err
+		}
+	}
 	// The transport uses no proxy, so that no other host sees the request.
 	transport := &http.Transport{ForceAttemptHTTP2: true, TLSHandshakeTimeout: 10 * time.Second, ResponseHeaderTimeout: 2 * time.Minute}
 	c := &Client{base: base, token: token, Pause: time.Second, http: &http.Client{Transport: transport, Timeout: 5 * time.Minute}}
@@ -92,11 +95,6 @@ func New(address, token string, allowPlaintext bool) (*Client, error) {
 
 // String returns the NetBox's URL without a query, which may have contained a secret.
 func (c *Client) String() string { return c.base.String() }
-
-func isLoopback(host string) bool {
-	a, err := netip.ParseAddr(host)
-	return strings.EqualFold(host, "localhost") || err == nil && a.IsLoopback()
-}
 
 // redact removes the token from a status error. A server or proxy may repeat the token in a message
 // or in the URL of a redirect.

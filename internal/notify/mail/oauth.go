@@ -4,9 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/http"
 
 	"golang.org/x/oauth2"
 	"golang.org/x/oauth2/clientcredentials"
+
+	"github.com/tidegate/tidegate/internal/lib/plaintext"
 )
 
 // exchangeScope is the scope that Microsoft 365 requires of an application that uses SMTP.
@@ -25,6 +28,7 @@ func (s *Sender) accessToken(ctx context.Context) (string, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, smtpTimeout)
 	defer cancel()
+	ctx = context.WithValue(ctx, oauth2.HTTPClient, &http.Client{Transport: plaintext.Transport{}})
 	o := s.cfg.OAuth
 	grant := clientcredentials.Config{
 		TokenURL: o.TokenURL, ClientID: o.ClientID, ClientSecret: s.cfg.Password, Scopes: []string{cmp.Or(o.Scope, exchangeScope)},

@@ -5,8 +5,9 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
-	"net/netip"
 	"strings"
+
+	"github.com/tidegate/tidegate/internal/lib/plaintext"
 )
 
 // TLSMode specifies how the connection to the mail server is encrypted.
@@ -28,7 +29,7 @@ func (c *Config) tlsMode(host string, port int) TLSMode {
 		return c.TLS
 	case port == tlsPort:
 		return ImplicitTLS
-	case IsLoopback(host) && c.Roots == nil && c.ServerName == "":
+	case plaintext.IsLoopback(host) && c.Roots == nil && c.ServerName == "":
 		return NoTLS
 	}
 	return StartTLS
@@ -55,10 +56,4 @@ func tlsAdvice(err error) string {
 		return "; to send without encryption, set mail.tls to none"
 	}
 	return ""
-}
-
-// IsLoopback reports whether host is "localhost" or a loopback address.
-func IsLoopback(host string) bool {
-	a, err := netip.ParseAddr(host)
-	return host == "localhost" || err == nil && a.IsLoopback()
 }

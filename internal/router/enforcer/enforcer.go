@@ -41,6 +41,8 @@ type Config struct {
 	// PasswordFile is the file with the TCP-MD5 password (RFC 2385) of all sessions. By default,
 	// sessions have no password.
 	PasswordFile string `yaml:"password_file"`
+	// AllowNoPassword lets the service listen beyond loopback without a PasswordFile.
+	AllowNoPassword bool `yaml:"allow_no_password"`
 	// Interfaces lists the interfaces whose incoming packets are filtered, such as the upstream
 	// interface. By default, all interfaces are filtered.
 	Interfaces []string `yaml:"interfaces"`

@@ -118,7 +118,8 @@ func (e *Enforcer) Run(ctx context.Context) (err error) {
 	e.router, err = receiver.NewRouter(receiver.Config{
 		Addr: e.cfg.Listen, Password: password, ASN: e.cfg.ASN, RouterID: e.cfg.RouterID, HoldTime: time.Duration(e.cfg.HoldTime),
 		Families: ipFamilies(), Unicast: ipFamilies(), ExtendedMessages: true, Restart: maxStaleTime, HistoryLimit: 1,
-		Accepts: e.isAllowedNeighbour,
+		Accepts: e.isAllowedNeighbour, ForgetSessions: true,
+		OnError: func(err error) { e.log.Warn("BGP error; the sessions stay up", "error", err) },
 		OnUpdate: func(u receiver.Update, _ receiver.Table) {
 			e.restored.applyUpdate(u)
 			wake(e.routesChanged)

@@ -53,6 +53,19 @@ func LoadService(file string) (Config, error) {
 	return c, nil
 }
 
+// CheckPassword returns an error if the service must not start, because its password is unusable or
+// missing. Without a password, any process at a neighbour's address could make the router drop
+// traffic. LoadService omits this check, so that a running service's status can always be read.
+func (c *Config) CheckPassword() error {
+	if c.PasswordFile == "" && !c.AllowNoPassword && !c.Listen.Addr().IsLoopback() {
+		return errors.New("password_file: is missing, so any process at a node's address could install rules; " +
+			"add password_secret to the Router document and run tidegate router setup --out again, " +
+			"or write allow_no_password: true if you trust those machines and the path")
+	}
+	_, err := c.readPassword()
+	return err
+}
+
 // readConfig decodes a configuration file and resolves relative paths against the file's directory.
 func readConfig(file string) (Config, error) {
 	text, err := os.ReadFile(file)
