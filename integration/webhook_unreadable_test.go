@@ -48,14 +48,14 @@ rest:
       map: {attack_id: body.ip, targets: body.ip, vector: "'dns_amplification'", source_ports: body.ports, bits_per_second: "4e9"}
 `, writeFile(t, s.lab, "hook", token), alertmanager.URL, listen)
 	})
-	post := func(target, ports string) string {
+	post := func(target, ports string, code int) string {
 		body := fmt.Sprintf(`{"ip": %q, "ports": %q}`, target, ports)
-		return fmt.Sprint(r.request("", http.MethodPost, "/v1/webhooks/hook", body, http.StatusOK, "Authorization", "Bearer "+token))
+		return fmt.Sprint(r.request("", http.MethodPost, "/v1/webhooks/hook", body, code, "Authorization", "Bearer "+token))
 	}
-	if got := post(unreadable, "fifty-three"); !strings.Contains(got, "malformed") {
+	if got := post(unreadable, "fifty-three", http.StatusBadRequest); !strings.Contains(got, "malformed") {
 		t.Errorf("the response is %s, want the verdict malformed", got)
 	}
-	post(readable, "53")
+	post(readable, "53", http.StatusOK)
 	eventually(t, "a page about "+unreadable, func(context.Context) error {
 		if !paged.Load() {
 			return errors.New("none has arrived")

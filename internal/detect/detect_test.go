@@ -2,6 +2,7 @@ package detect
 
 import (
 	"bytes"
+	"fmt"
 	"log/slog"
 	"math/rand/v2"
 	"net/netip"
@@ -309,9 +310,13 @@ func TestUnreliableFlowRecordsCauseNoReport(t *testing.T) {
 // the config file take effect, and that invalid settings are rejected.
 func TestSettingsAreAppliedAndValidated(t *testing.T) {
 	// Each config is mapped to what happens to a reflection attack of 2.6 Gbps and 350 kpps.
+	var everywhere string
+	for first := range 256 {
+		everywhere += fmt.Sprintf("%d.0.0.0/8, ", first)
+	}
 	for config, want := range map[string]string{
-		"trusted: [0.0.0.0/1, 128.0.0.0/1]":                               "ignored",
-		"customers: [{id: office, trusted: [0.0.0.0/0]}]":                 "ignored",
+		"trusted: [" + everywhere + "]":                                   "ignored",
+		"customers: [{id: office, trusted: [" + everywhere + "]}]":        "ignored",
 		"customers: [{id: office, min_rate: 9Gbps, min_packets: 2Mpps}]":  "ignored",
 		"customers: [{id: another, min_rate: 9Gbps, min_packets: 2Mpps}]": "mitigated",
 		"observe: true": "observed",
