@@ -147,6 +147,7 @@ func (sh *trafficSharer) sendUpdate(ctx context.Context, stepEnded bool) {
 	if len(others) == 0 {
 		return
 	}
+	update.Records = sh.deps.Traffic.RecordsForFollowers(update.Full, update.At)
 	requests := replication.Encode(update)
 	for _, m := range others {
 		to := sh.members[m.ID]
@@ -243,6 +244,7 @@ func (s *memberService) ShareTraffic(stream grpc.ClientStreamingServer[pb.ShareT
 	leader, self, known := s.ctrl.Leader()
 	fromLeader := !self && known && leader.ID == from.Name
 	if fromLeader && !update.At.IsZero() {
+		update.From = from.Name
 		s.deps.Traffic.Apply(st, update)
 	}
 	out := &pb.ShareTrafficResponse{}

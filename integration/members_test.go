@@ -54,8 +54,8 @@ func TestClusterGuideJoinRemoveAndRestore(t *testing.T) {
 			return nil
 		})
 	}
-	// The operator's mark on the incident is in neither the raft log nor the incident updates that
-	// the leader sends. A node can get it only by replication of the history or from the backup.
+	// The operator's mark on the incident is not part of the replicated state. A node gets it from
+	// the leader's record, from the history of another node, or from the backup.
 	marked := func(m *member) {
 		t.Helper()
 		recorded(m)

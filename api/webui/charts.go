@@ -80,7 +80,7 @@ func (v *incidentView) Chart() incidentChart {
 
 	note := "Offered traffic is as detectors report it."
 	if v.GetTraffic().GetEstimated() {
-		note = "Offered traffic is estimated from flow samples."
+		note = "Offered traffic is estimated from flow samples, or reported at its peak."
 	}
 	if len(curves["delivered"].Arrives) > 0 {
 		note += " Delivered traffic is an estimate."

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -423,21 +422,4 @@ func (store *Store) circuitsForFollowers() (out []*pb.Incident) {
 		}
 	}
 	return out
-}
-
-// replaceCircuitIncidents replaces a follower's incidents of circuits with the leader's copies. The follower
-// does not save them, because it replicates the leader's history.
-func (store *Store) replaceCircuitIncidents(update Update) {
-	all := &store.incidents
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	all.readings = nil
-	for _, in := range update.Circuits {
-		r := newIncidentRecord(proto.CloneOf(in))
-		r.lastActive = cmp.Or(TimeFrom(in.GetEnded()), update.At)
-		all.open[incidentKeyOf(in)] = r
-	}
-	if len(update.Circuits) > 0 {
-		store.publishSnapshot()
-	}
 }

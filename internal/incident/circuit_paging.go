@@ -97,9 +97,6 @@ func (t *tickPass) findRelatedCircuitIncident(row *MergedAttack) (out *pb.Incide
 func (t *tickPass) updatePageUnlessAwaitingLoad(r *incidentRecord, a *incidentActivity, urgent *MergedAttack, v StatusWithReason) {
 	in := r.overview
 	paged := cmp.Or(r.inheritedPage, in.GetPagedFor())
-	if t.follows {
-		paged = r.inheritedPage // Only the leader knows whether the incident was held.
-	}
 	r.updatePage(append([]*MergedAttack{urgent}, a.attacks...), v, t.now)
 	circuit := t.findRelatedCircuitIncident(urgent)
 	if in.GetPagedFor() == noNeed || in.GetPageHold() == holdForLoad {

@@ -21,15 +21,15 @@
 // once. [Store.Tick] runs about once a second, updates the incidents from the current attacks, and
 // publishes the result for [Store.Snapshot]. Package analyzer measures each of [Store.Victims], and
 // stores its results with [Store.PublishEffects], [Store.SetMeasurement] and [Store.SetHarms].
-// Package history saves the entries that [Store.CollectUnsavedEntries] returns.
+// Package history saves the entries that [Store.UnsavedEntries] yields.
 //
 // # Nodes and leader changes
 //
-// None of this data is in the raft log. The leader sends its followers an [Update] when an attack
-// begins or ends, and a full update every [Step]. The leader evaluates attacks and assigns incident
-// IDs. Every node records the incidents, with samples from its own flow store, so a new leader
-// continues them under the same IDs. Nodes exchange their saved records, and [MergeEntries] makes
-// the copies converge. A period that no node has measured remains a gap.
+// None of this data is in the raft log. The leader is the only writer of incidents. It sends its
+// followers an [Update] when an attack or an incident changes, and a full update every [Step]. An
+// update has copies of the changed records, so a new leader continues them under the same IDs.
+// Nodes also exchange their saved records. [MergeEntries] joins the versions that successive leaders,
+// or the nodes of older versions, have saved. A period that no node has measured remains a gap.
 //
 // # Locks and memory
 //

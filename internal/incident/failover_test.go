@@ -4,31 +4,184 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/testing/protocmp"
 
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/record"
 )
 
-// TestFollowerAdoptsLeadersIncidentGroup checks that a follower uses the group ID that the leader
-// assigned. The follower learns of both attacks at once, so by itself it would name the group after
-// the larger one.
-func TestFollowerAdoptsLeadersIncidentGroup(t *testing.T) {
+// share sends the leader's full update to a follower, and runs the follower's tick.
+func (w *testLeader) share(follower *incident.Store) {
+	update := w.store.RecordStep(w.State(), nil, w.now)
+	update.Records = w.store.RecordsForFollowers(true, w.now)
+	follower.Apply(w.State(), update)
+	follower.Tick(w.State(), false, w.now)
+}
+
+// restartAfter replaces the leader's store with one that has loaded the saved entries after a downtime.
+func (w *testLeader) restartAfter(downtime time.Duration) {
+	saved := w.store.CollectUnsavedEntries(true)
+	w.Advance(downtime)
+	w.now = w.now.Add(downtime)
+	w.store = incident.New(incident.Config{})
+	for _, e := range saved {
+		w.store.MergeSavedEntry(e, w.now)
+	}
+}
+
+// TestFollowerOnlyCopiesIncidents checks that a follower has the leader's record, and neither changes
+// nor saves it.
+func TestFollowerOnlyCopiesIncidents(t *testing.T) {
 	t.Parallel()
 	w := newTestLeader(t)
-	w.report("d", "a", attack.VectorUDPFlood, 1, attack.SignalStart, victim)
-	w.runFor(incident.Step)
-	want := onlyIncident(t, w.store).GetGroup()
-	w.report("d", "b", attack.VectorUDPFlood, 9, attack.SignalStart, "198.51.100.1/32")
-	w.runFor(incident.Step)
-
+	w.report("d", "a", attack.VectorDNSAmplification, 9, attack.SignalStart, victim)
+	w.runFor(time.Minute)
 	follower := incident.New(incident.Config{})
-	follower.Apply(w.State(), w.step(nil))
-	follower.Tick(w.State(), false, w.now)
-	if all := follower.Snapshot(); len(all) != 2 || all[0].GetGroup() != want || all[1].GetGroup() != want {
-		t.Errorf("follower's Snapshot() = %v, want two incidents in group %s", all, want)
+	w.share(follower)
+	for i := range time.Duration(30) {
+		follower.Tick(w.State(), false, w.now.Add(i*incident.Step))
+	}
+	if diff := cmp.Diff(onlyIncident(t, w.store), onlyIncident(t, follower), protocmp.Transform()); diff != "" {
+		t.Errorf("incident (-leader +follower):\n%s", diff)
+	}
+	for _, e := range follower.CollectUnsavedEntries(true) {
+		if e.GetIncident() != nil {
+			t.Errorf("the follower saves %v, want it to save no incident", e)
+		}
+	}
+}
+
+// TestNewLeaderDerivesTheSameID checks a leader that has heard nothing of a mitigated attack, which is
+// reported again some seconds later.
+func TestNewLeaderDerivesTheSameID(t *testing.T) {
+	t.Parallel()
+	w := newTestLeader(t)
+	w.report("d", "a", attack.VectorDNSAmplification, 9, attack.SignalStart, victim)
+	w.runFor(incident.Step)
+	want := onlyIncident(t, w.store)
+	w.store = incident.New(incident.Config{})
+	w.report("d", "a", attack.VectorDNSAmplification, 9, attack.SignalUpdate, victim)
+	w.runFor(incident.Step)
+	if got := onlyIncident(t, w.store); got.GetId() != want.GetId() || !proto.Equal(got.GetBegan(), want.GetBegan()) {
+		t.Errorf("the new leader's incident is %s since %v, want %s since %v", got.GetId(), got.GetBegan(), want.GetId(), want.GetBegan())
+	}
+}
+
+// TestLeaderAbsorbsIncidentOfFailedLeader checks an attack without a mitigation, whose first record
+// arrives only after a new leader has opened another.
+func TestLeaderAbsorbsIncidentOfFailedLeader(t *testing.T) {
+	t.Parallel()
+	w := newTestLeader(t)
+	w.report("d", "a", attack.VectorUDPFlood, 9, attack.SignalStart, victim)
+	w.runFor(incident.Step)
+	lost := w.store.CollectUnsavedEntries(true)[0]
+	w.store = incident.New(incident.Config{})
+	w.runFor(incident.Step)
+	w.report("d", "a", attack.VectorUDPFlood, 2, attack.SignalUpdate, victim)
+	w.runFor(incident.Step)
+	second := onlyIncident(t, w.store).GetId()
+
+	w.store.MergeSavedEntry(lost, w.now)
+	w.runFor(incident.Step)
+	first := lost.GetIncident().GetId()
+	if in := onlyIncident(t, w.store); in.GetId() != first || in.GetPeakBitsPerSecond() != 9e9 || in.GetEnded() != nil {
+		t.Errorf("incident = %v, want %s ongoing with a peak of 9e9", in, first)
+	}
+	duplicates := map[string]string{}
+	for _, e := range w.store.CollectUnsavedEntries(false) {
+		duplicates[e.GetIncident().GetId()] = e.GetIncident().GetDuplicateOf()
+	}
+	if diff := cmp.Diff(map[string]string{first: "", second: first}, duplicates); diff != "" {
+		t.Errorf("saved incidents and what they duplicate (-want +got):\n%s", diff)
+	}
+}
+
+// TestIncidentWithActiveMitigationSurvivesDowntime checks that such an incident is not over after all
+// nodes were down, neither before nor after the election, and that the downtime counts as unknown.
+func TestIncidentWithActiveMitigationSurvivesDowntime(t *testing.T) {
+	t.Parallel()
+	for _, manual := range []bool{false, true} {
+		for _, downtime := range []time.Duration{time.Minute, 3 * incident.ResumeWithin} {
+			w := newTestLeader(t)
+			if manual {
+				w.report("d", "a", attack.VectorSSDPAmplification, 9, attack.SignalStart, victim)
+				w.write(&decide.StartRequest{
+					Targets: incident.ParsePrefixes([]string{victim}), Vector: attack.VectorSSDPAmplification,
+					Action: attack.Action{Kind: attack.Discard}, Lifetime: time.Hour,
+				})
+			} else {
+				w.report("d", "a", attack.VectorDNSAmplification, 9, attack.SignalStart, victim)
+			}
+			w.runFor(time.Minute)
+			id := onlyIncident(t, w.store).GetId()
+			w.restartAfter(downtime)
+			for _, leads := range []bool{false, true, true} {
+				w.store.Tick(w.State(), leads, w.now)
+				if in := incident.ForDisplay(onlyIncident(t, w.store)); in.GetId() != id || in.GetEnded() != nil || in.GetStatus() != incident.Checking {
+					t.Errorf("manual %t, down for %s, leads %t: incident = %v, want %s with the status checking", manual, downtime, leads, in, id)
+				}
+			}
+			if got := onlyIncident(t, w.store).GetUnknownFor().AsDuration(); got != time.Minute+downtime {
+				t.Errorf("manual %t: unknown for %s, want %s", manual, got, time.Minute+downtime)
+			}
+		}
+	}
+}
+
+// TestOldInterruptedIncidentIsNotResumed checks that an attack after a long downtime opens a new
+// incident if the old one has no mitigation left.
+func TestOldInterruptedIncidentIsNotResumed(t *testing.T) {
+	t.Parallel()
+	w := newTestLeader(t)
+	w.report("d", "a", attack.VectorDNSAmplification, 9, attack.SignalStart, victim)
+	w.runFor(time.Minute)
+	old := onlyIncident(t, w.store).GetId()
+	w.restartAfter(24 * time.Hour)
+	w.report("d", "b", attack.VectorUDPFlood, 1, attack.SignalStart, otherHost)
+	w.runFor(incident.Step)
+	if got := onlyIncident(t, w.store).GetId(); got == old {
+		t.Errorf("an attack a day later continues %s, want a new incident", old)
+	}
+}
+
+// TestFollowerOfOlderLeaderShowsOngoingIncident checks a follower whose leader sends no records, so
+// that it has only the saved entry, which always has an end.
+func TestFollowerOfOlderLeaderShowsOngoingIncident(t *testing.T) {
+	t.Parallel()
+	w := newTestLeader(t)
+	w.report("d", "a", attack.VectorUDPFlood, 9, attack.SignalStart, victim)
+	follower := incident.New(incident.Config{})
+	for _, want := range []string{incident.NeedsYou, incident.NeedsYou, incident.Over} {
+		if want == incident.Over {
+			w.report("d", "a", attack.VectorUDPFlood, 0, attack.SignalEnd, victim)
+		}
+		w.runFor(time.Minute)
+		follower.Apply(w.State(), w.store.RecordStep(w.State(), nil, w.now))
+		for _, e := range w.store.CollectUnsavedEntries(true) {
+			follower.MergeSavedEntry(e, w.now)
+		}
+		follower.Tick(w.State(), false, w.now)
+		if got := incident.ForDisplay(onlyIncident(t, follower)).GetStatus(); got != want {
+			t.Errorf("status on the follower = %s, want %s", got, want)
+		}
+	}
+}
+
+// TestChartContainsThePeak checks a peak that a lower rate follows within the same step.
+func TestChartContainsThePeak(t *testing.T) {
+	t.Parallel()
+	w := newTestLeader(t)
+	for _, gigabits := range []float64{11, 3} {
+		w.report("d", "a", attack.VectorUDPFlood, gigabits, attack.SignalUpdate, victim)
+		w.store.Tick(w.State(), true, w.now)
+	}
+	if got := onlyIncident(t, w.store).GetTraffic().GetPoints()[0].GetArrives(); float32(got) != 11e9 {
+		t.Errorf("the chart begins at %g, want the peak of 11e9", got)
 	}
 }
 

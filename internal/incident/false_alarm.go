@@ -49,6 +49,7 @@ func (r *incidentRecord) recordFalseAlarms(s *policy.State) {
 		AddFalseAlarm(r.overview, r.attackSummaries(), m)
 		r.markedPeak = r.overview.GetPeakBitsPerSecond()
 		r.needsPromptSave = true
+		r.share = shareNow
 	}
 }
 

@@ -81,8 +81,8 @@ func incidentKeyOf(in *pb.Incident) incidentKey {
 }
 
 // newIncidentID derives an ID from an incident's key and start time, which both survive a restore
-// from backup. If the leader runs an older version that assigns no IDs, its followers therefore
-// derive the same ID independently.
+// from backup. A leader that has not heard of an incident therefore derives the same ID from the
+// incident's mitigation.
 func newIncidentID(key string, began time.Time) string {
 	sum := sha256.Sum256([]byte(key))
 	return fmt.Sprintf("%s-%x", began.UTC().Format(idTimeLayout), sum[:4])
@@ -128,7 +128,23 @@ type incidentRecord struct {
 	estimated bool
 	// restored is true if the incident was loaded from a saved entry and has not been active since.
 	restored bool
-	dirty    bool // dirty is true if the incident has changed since it was saved.
+	// interrupted is true if the incident is restored, and was ongoing when it was saved.
+	interrupted bool
+	// provisional is the status of an interrupted incident that no leader has continued yet, or nil
+	// if nothing shows that the incident goes on. It is never saved.
+	provisional *provisionalStatus
+	// copied is true if the record is the leader's copy, and this node has not written to it.
+	copied bool
+	// reportsDueBy is the time until which a manual mitigation keeps the incident open without a
+	// report, because the reports were lost while the cluster had no leader.
+	reportsDueBy time.Time
+	// peakStep is the step of the chart in which the peak rate was seen, or 0.
+	peakStep int64
+	// share tells how soon the followers need the record, which they last got at sharedAt.
+	share    shareUrgency
+	sharedAt time.Time
+
+	dirty bool // dirty is true if the incident has changed since it was saved.
 	// needsPromptSave is true if, since it was last saved, the incident began, ended, was marked or
 	// changed its reason for paging.
 	needsPromptSave bool
@@ -147,9 +163,16 @@ type incidentSet struct {
 	// tick, newest first. Its keys have no markedID.
 	markedByVictim map[incidentKey][]*incidentRecord
 	// retired holds the incidents that were removed from the map open but have not been saved yet.
-	retired     []*pb.Incident
+	retired []*incidentRecord
+	// dormant holds saved incidents that were interrupted long ago. The next tick loads those whose
+	// mitigation is still active.
+	dormant     []*pb.Incident
 	groupLeader *pb.Incident // groupLeader is the first incident of the latest group.
 	lastTick    time.Time
+	// writes is true while this node is the leader, and so the one writer of the incidents.
+	writes bool
+	// copiesFrom names the leader that sent the last update.
+	copiesFrom string
 
 	// readings holds the arguments of the last call of ObserveCircuits, which was at observedAt.
 	readings   []CircuitReading
@@ -163,7 +186,8 @@ type incidentSet struct {
 func newIncidentRecord(in *pb.Incident) *incidentRecord {
 	deduplicateEventsAndAttacks(in)
 	r := &incidentRecord{
-		lastActive: in.GetEnded().AsTime(), timeline: in.GetTimeline(), restored: in.GetEnded() != nil,
+		interrupted: wasInterrupted(in),
+		lastActive:  in.GetEnded().AsTime(), timeline: in.GetTimeline(), restored: in.GetEnded() != nil,
 		chart: seriesFromChart(in.GetTraffic(), true), estimated: in.GetTraffic().GetEstimated(), sources: sourceSetFromProto(in.GetSources()),
 		byReport: map[Key]*attackRecord{}, loggedChanges: map[record.MitigationID]record.Index{}, series: map[string]*series{},
 	}
@@ -183,7 +207,30 @@ func newIncidentRecord(in *pb.Incident) *incidentRecord {
 	r.inheritedPage = in.GetPagedFor()
 	r.activeSince = FirstReported(in)
 	r.markedPeak = in.GetPeakBitsPerSecond()
+	r.peakStep = r.chart.firstStepReaching(in.GetPeakBitsPerSecond())
 	return r
+}
+
+// setLastActive sets the time up to which the ongoing parts of a new record are known.
+func (r *incidentRecord) setLastActive(at time.Time) {
+	r.lastActive = cmp.Or(TimeFrom(r.overview.GetEnded()), at)
+	for _, a := range r.attacks {
+		if a.summary.GetEnded() == nil {
+			a.setLastSeen(at, !a.chartedUntil.IsZero())
+		}
+	}
+}
+
+// copyOverview returns a copy of the incident without details.
+func (r *incidentRecord) copyOverview() *pb.Incident {
+	out := proto.CloneOf(r.overview)
+	if p := r.provisional; p != nil {
+		out.Ended = nil
+		out.Status = p.Status
+		out.Need = p.legacyNeed()
+		out.Assessment = proto.CloneOf(p.assessment)
+	}
+	return out
 }
 
 // StripDetails removes the fields that incident lists omit: the timeline, the charts, the attacks
@@ -199,7 +246,7 @@ func StripDetails(in *pb.Incident) {
 // copyWithDetails returns a copy of the incident with its timeline, charts and attacks, but without
 // its sources.
 func (r *incidentRecord) copyWithDetails() *pb.Incident {
-	out := proto.CloneOf(r.overview)
+	out := r.copyOverview()
 	out.Traffic = r.chart.proto(r.estimated)
 	for _, name := range slices.Sorted(maps.Keys(r.series)) {
 		out.Series = append(out.Series, &pb.Series{Name: name, Chart: r.series[name].proto(name != probeLossSeries)})
@@ -210,8 +257,18 @@ func (r *incidentRecord) copyWithDetails() *pb.Incident {
 	for _, a := range r.attacks {
 		summary := proto.CloneOf(a.summary)
 		summary.Traffic = a.chart.proto(!a.chartedUntil.IsZero())
+		if r.provisional != nil && a.lastSeen.Equal(r.lastActive) {
+			summary.Ended = nil
+		}
 		out.Attacks = append(out.Attacks, summary)
 	}
+	return out
+}
+
+// copyWithSources is like copyWithDetails, but includes the sources.
+func (r *incidentRecord) copyWithSources() *pb.Incident {
+	out := r.copyWithDetails()
+	out.Sources = r.sources.proto()
 	return out
 }
 
@@ -237,7 +294,7 @@ func (all *incidentSet) findByID(id string) *incidentRecord {
 func (store *Store) publishSnapshot() {
 	out := make([]*pb.Incident, 0, len(store.incidents.open))
 	for _, r := range store.incidents.open {
-		brief := proto.CloneOf(r.overview)
+		brief := r.copyOverview()
 		detachDuplicateIfMarked(brief)
 		excludeFalseAlarmsFromPeak(brief, r.attackSummaries())
 		out = append(out, brief)
@@ -264,11 +321,10 @@ func (store *Store) Incident(id string, withSources bool) *pb.Incident {
 	if r == nil {
 		return nil
 	}
-	out := r.copyWithDetails()
 	if withSources {
-		out.Sources = r.sources.proto()
+		return r.copyWithSources()
 	}
-	return out
+	return r.copyWithDetails()
 }
 
 // IncidentOf returns the ID of the incident to which an attack belongs. It returns "" until Tick
@@ -301,6 +357,7 @@ func (store *Store) ListedAttack(s *policy.State, row *MergedAttack) *pb.Attack 
 // Mark records an operator's mark, such as "not an attack", on an incident. It returns false if the
 // incident is not in memory.
 func (store *Store) Mark(id string, mark *pb.IncidentMark) bool {
+	defer store.wakeSharer()
 	store.incidents.mu.Lock()
 	defer store.incidents.mu.Unlock()
 	r := store.incidents.findByID(id)
@@ -319,6 +376,7 @@ func (r *incidentRecord) applyMark(mark *pb.IncidentMark) {
 		r.overview.Mark = latest
 		r.markedPeak = r.overview.GetPeakBitsPerSecond()
 		r.needsPromptSave = true
+		r.share = shareNow
 	}
 }
 

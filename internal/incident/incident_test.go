@@ -204,40 +204,17 @@ func TestANewNodeContinuesAnIncident(t *testing.T) {
 	w.report("d", "a", attack.VectorUDPFlood, 0, attack.SignalEnd, victim)
 	w.report("d", "b", attack.VectorSYNFlood, 1, attack.SignalStart, "203.0.113.20/32")
 	w.runFor(time.Minute)
-	want := onlyIncident(t, w.store)
-
-	// The new node learns the ID from the leader's update, and the history from a saved entry.
 	node := incident.New(incident.Config{})
-	node.Apply(w.State(), w.step(nil))
-	node.Tick(w.State(), false, w.now)
-	if id := onlyIncident(t, node).GetId(); id != want.GetId() {
-		t.Fatalf("incident ID on the follower = %s, want %s", id, want.GetId())
-	}
-	node.MergeSavedEntry(w.store.CollectUnsavedEntries(true)[0], w.now)
-	// The new node leads for a minute, in which the customer's health stays unknown.
-	w.store = node
-	w.runFor(time.Minute)
-	want.UnknownFor.Seconds += 60
-	ignore := protocmp.IgnoreFields(want, "followed", "harm_periods")
-	if diff := cmp.Diff(want, onlyIncident(t, node), protocmp.Transform(), ignore); diff != "" {
-		t.Errorf("incident on the new leader (-want +got):\n%s", diff)
-	}
-}
+	w.share(node)
 
-// TestAFollowerWithoutUpdatesRecordsNothing checks that a follower that gets no further updates
-// from the leader extends an incident by at most 30 seconds.
-func TestAFollowerWithoutUpdatesRecordsNothing(t *testing.T) {
-	t.Parallel()
-	w := newTestLeader(t)
-	w.report("d", "a", attack.VectorUDPFlood, 9, attack.SignalStart, victim)
-	w.runFor(incident.Step)
-	follower := incident.New(incident.Config{})
-	follower.Apply(w.State(), w.step(nil))
-	for i := range time.Duration(30) {
-		follower.Tick(w.State(), false, w.now.Add(i*incident.Step))
+	// Both nodes lead for a minute, so the new one must end up with what the old one would have.
+	for range 6 {
+		w.runFor(incident.Step)
+		node.RecordStep(w.State(), nil, w.now)
+		node.Tick(w.State(), true, w.now)
 	}
-	if extended := follower.CollectUnsavedEntries(true)[0].GetIncident().GetEnded().AsTime().Sub(w.now); extended > 30*time.Second {
-		t.Errorf("without updates from the leader, the follower extended the incident by %s, want at most 30s", extended)
+	if diff := cmp.Diff(onlyIncident(t, w.store), onlyIncident(t, node), protocmp.Transform()); diff != "" {
+		t.Errorf("incident on the new leader (-want +got):\n%s", diff)
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// This file completes the attacks and incidents of earlier versions.
+// This file completes the attacks and incidents that earlier versions stored.
 
 // FromLegacySummaries groups the attack summaries of an older node into incidents. The incidents get the
 // same IDs that a newer leader would have assigned.
@@ -67,20 +67,4 @@ func addLegacyOutcome(in *pb.Incident) {
 	harmedLater := harm != nil && !IsUnverified(harm) && harm.GetSince().AsTime().After(in.GetMitigated().AsTime())
 	in.Undelivered = code == UnreachedCode
 	in.HarmedUnderRules = harmedLater || code == GetsThroughCode || code == HarmsCode
-}
-
-// StatusOf returns the status of a current attack. An older node sends no status, so StatusOf then
-// derives one from the state. That status is never Protected, because such a node sends no evidence
-// that the customer is online.
-func StatusOf(a *pb.Attack) string {
-	switch {
-	case a.GetStatus() != "":
-		return a.GetStatus()
-	case State(a.GetState()) == Open, State(a.GetState()) == Awaiting, a.GetEffect().GetHarms():
-		return NeedsYou
-	case State(a.GetState()) == Observed && !a.GetHit():
-		return Watching
-	default:
-		return Checking
-	}
 }

@@ -6,7 +6,6 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/tidegate/tidegate/internal/traffic/impact"
@@ -36,22 +35,19 @@ func (k incidentKey) withMarkedID(id string) incidentKey {
 }
 
 // rekeyMarkedIncidents moves each incident whose "not an attack" mark was set or removed to its new
-// map key. It also records new false alarms and rebuilds markedByVictim. It returns the identities
-// of the moved incidents by their new keys.
-func (t *tickPass) rekeyMarkedIncidents(harms []*pb.Harm, names map[string]Identity, leads bool) map[string]Identity {
+// map key, and rebuilds markedByVictim. On the leader, it also records new false alarms. It returns
+// the identities of the moved incidents by their new keys.
+func (t *tickPass) rekeyMarkedIncidents(harms []*pb.Harm) map[string]Identity {
 	moved := map[string]Identity{}
 	t.markedByVictim = map[incidentKey][]*incidentRecord{}
 	for k, r := range maps.Clone(t.open) {
-		// A follower records false alarms only after the leader has marked the incident. The
-		// follower may have missed a real attack, and a mark of its own would then hide that attack
-		// on every node.
-		if _, markedByLeader := names[k.withMarkedID(r.overview.GetId()).String()]; leads || markedByLeader {
+		if t.writes {
 			r.recordFalseAlarms(t.state)
 		}
 		if k.kind == kindManual {
 			continue
 		}
-		if leads && k.markedID == "" {
+		if t.writes && k.markedID == "" {
 			r.applyMark(endMarkAtLaterAttack(r.overview.GetMark(), r.attackSummaries()))
 		}
 		victim := k.withMarkedID("")
@@ -130,19 +126,6 @@ func effectiveMark(in *pb.Incident) *pb.IncidentMark {
 		}
 	}
 	return endMarkAtLaterAttack(mark, distinct)
-}
-
-// findVictimsWithUnreplicatedMarks fills t.awaitingMark with the victims whose incident the leader has
-// marked as not an attack, while this follower has not received the mark yet. Recording pauses for
-// those victims, because it would mix the traffic of two incidents.
-func (t *tickPass) findVictimsWithUnreplicatedMarks(names map[string]Identity) {
-	t.awaitingMark = map[string]bool{}
-	for key := range names {
-		if victim, id, marked := strings.Cut(key, markedSeparator); marked {
-			r := t.findByID(id)
-			t.awaitingMark[victim] = t.awaitingMark[victim] || r == nil || !r.overview.GetMark().GetNotAnAttack()
-		}
-	}
 }
 
 // findMarkedKey searches the victim's incidents that are marked as not an attack, and returns the

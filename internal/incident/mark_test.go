@@ -74,12 +74,7 @@ func TestDifferentTrafficAfterFalseAlarmOpensNewIncident(t *testing.T) {
 			checkPeaks(t, w.store, row.want...)
 
 			follower := incident.New(incident.Config{})
-			follower.Apply(w.State(), w.step(nil))
-			follower.Tick(w.State(), false, w.now) // The follower does not have the mark yet.
-			for _, e := range w.store.CollectUnsavedEntries(true) {
-				follower.MergeSavedEntry(e, w.now)
-			}
-			follower.Tick(w.State(), false, w.now)
+			w.share(follower)
 			checkPeaks(t, follower, row.want...)
 		})
 	}

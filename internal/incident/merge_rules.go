@@ -21,7 +21,7 @@ const storedVersions = 3
 
 // incidentMergeRules returns the merge rules for all fields of an incident. A field that describes
 // the latest state belongs in the rule for "ended". A field that only grows needs its own
-// preferGreatest rule. Values must never be added up, because all nodes record the same traffic.
+// preferGreatest rule. Values must never be added up, because two copies may cover the same time.
 func incidentMergeRules() []mergeRule[*pb.Incident] {
 	type m = *pb.Incident
 	return []mergeRule[m]{

@@ -18,6 +18,10 @@ import (
 // maxHistories limits the number of mitigation histories in memory. Each needs about 2.5 kB.
 const maxHistories = 5000
 
+// minLeadToAdopt is how much longer another node must have tracked a mitigation before its record
+// replaces the one in memory. Nodes that were all running differ by only a few seconds.
+const minLeadToAdopt = 20 * time.Second
+
 // mitigationHistory records the traffic of a mitigation over its whole lifetime.
 type mitigationHistory struct {
 	// created distinguishes mitigations with the same ID, because IDs are reused after a restore.
@@ -165,25 +169,28 @@ func (hs *mitigationHistories) recordStep(s *policy.State, step int64, sums []Su
 	}
 }
 
-// collectUnsaved returns an entry for each changed history, and marks it as saved. It releases the
-// lock after each history, because signal processing waits for that lock.
-func (hs *mitigationHistories) collectUnsaved() []*pb.HistoryEntry {
+// yieldUnsaved yields an entry for each changed history, and marks it as saved. It releases the lock
+// after each history, because signal processing waits for that lock. It returns false if yield did.
+func (hs *mitigationHistories) yieldUnsaved(yield func(*pb.HistoryEntry) bool) bool {
 	hs.mu.Lock()
 	all := maps.Clone(hs.byID)
 	hs.mu.Unlock()
-	var out []*pb.HistoryEntry
 	for id, h := range all {
+		var saved *pb.MitigationHistory
 		hs.mu.Lock()
 		if h.dirty {
 			h.dirty = false
-			out = append(out, &pb.HistoryEntry{Entry: &pb.HistoryEntry_Mitigation{Mitigation: &pb.MitigationHistory{
+			saved = &pb.MitigationHistory{
 				Mitigation: uint64(id), Created: timestamppb.New(h.created), Last: timestamppb.New(stepStartTime(h.lastStep)),
 				Traffic: h.trafficProto(), Arrived: h.passedWeight, Sampled: h.matchedWeight, Steps: h.steps,
-			}}})
+			}
 		}
 		hs.mu.Unlock()
+		if saved != nil && !yield(&pb.HistoryEntry{Entry: &pb.HistoryEntry_Mitigation{Mitigation: saved}}) {
+			return false
+		}
 	}
-	return out
+	return true
 }
 
 // loadSavedHistory loads a saved mitigation history if it was updated within the last day. It

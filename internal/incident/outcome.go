@@ -176,7 +176,7 @@ func (t *tickPass) updateOutcome(in *pb.Incident, a *incidentActivity, row *Merg
 	}
 	// The last tick may precede the incident, or the totals adopted from another node.
 	uncounted := max(t.now.Sub(in.GetBegan().AsTime())-harmedOrUnknownFor(in), 0)
-	elapsed := min(t.timeSinceLastTick(), uncounted)
+	elapsed := min(a.elapsed, uncounted)
 	var harmed, unknown time.Duration
 	switch {
 	case t.isCutOff(a):

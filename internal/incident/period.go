@@ -24,19 +24,22 @@ func FirstReported(in *pb.Incident) time.Time {
 // TrafficEnd returns the time at which the traffic of an incident stopped, or nil if the incident is
 // ongoing.
 func TrafficEnd(in *pb.Incident) *timestamppb.Timestamp {
-	if in.GetEnded() == nil && in.GetStatus() != Over {
-		return nil
-	}
-	return cmp.Or(in.GetQuietSince(), in.GetEnded())
+	return trafficEnd(in.GetStatus(), in.GetQuietSince(), in.GetEnded())
 }
 
 // AttackEnd returns the time at which the traffic of one attack stopped, or nil if the attack is
 // ongoing.
 func AttackEnd(s *pb.AttackSummary) *timestamppb.Timestamp {
-	if s.GetEnded() == nil && s.GetAttack().GetStatus() != Over {
+	return trafficEnd(s.GetAttack().GetStatus(), s.GetAttack().GetEffect().GetQuietSince(), s.GetEnded())
+}
+
+// trafficEnd returns the end that users see for an incident or an attack, from its last derived status,
+// the time since which it is quiet, and the end of its record. It is nil while the traffic lasts.
+func trafficEnd(status string, quietSince, recordEnded *timestamppb.Timestamp) *timestamppb.Timestamp {
+	if recordEnded == nil && status != Over {
 		return nil
 	}
-	return trafficEndTime(s)
+	return cmp.Or(quietSince, recordEnded)
 }
 
 func trafficEndTime(s *pb.AttackSummary) *timestamppb.Timestamp {

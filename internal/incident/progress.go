@@ -26,14 +26,18 @@ const probeLossSeries = "probe_loss"
 // status.
 func (t *tickPass) updateIncident(r *incidentRecord, a *incidentActivity) {
 	in := r.overview
-	if in.GetEnded() != nil && !r.restored {
+	a.elapsed = t.bridgeLeaderChange(r, a)
+	if in.GetEnded() != nil && !r.interrupted {
 		r.logEvent(&pb.IncidentEvent{At: timestamppb.New(t.now), What: "resumed", Text: "the incident resumed"})
 		r.activeSince = t.now
 	}
 	in.Ended = nil
 	r.lastActive = t.now
 	r.restored = false
+	r.interrupted = false
+	r.copied = false
 	r.dirty = true
+	peakBefore := in.GetPeakBitsPerSecond()
 	if name, ok := ownerName(t.state, inventory.CustomerID(in.GetCustomer())); ok {
 		in.CustomerName = name
 	}
@@ -46,7 +50,7 @@ func (t *tickPass) updateIncident(r *incidentRecord, a *incidentActivity) {
 		}
 	}
 	in.WorstAttackUnmitigated = HadRules(in) && r.isWorstAttackUnmitigated(t.state)
-	r.recordRates(t.totalAttackRate(a), t.now)
+	r.recordRates(t.totalAttackRate(a), peakBefore, t.now)
 	if a.harm != nil {
 		r.addHarm(a.harm)
 	}
@@ -290,7 +294,10 @@ func (row *MergedAttack) reportedPoint() Point {
 	}
 }
 
-func (r *incidentRecord) recordRates(sum attackRate, now time.Time) {
+// recordRates records the current rates in the overview and the chart. It also keeps the peak in the
+// chart, although later rates of the same step replace earlier ones, and although a detector may
+// report a higher rate than the samples show. peakBefore is the peak before this tick.
+func (r *incidentRecord) recordRates(sum attackRate, peakBefore float64, now time.Time) {
 	in := r.overview
 	in.BitsPerSecond = sum.Arrives
 	in.PeakBitsPerSecond = max(in.GetPeakBitsPerSecond(), sum.Arrives)
@@ -304,6 +311,12 @@ func (r *incidentRecord) recordRates(sum attackRate, now time.Time) {
 		r.chart.set(stepAt(cmp.Or(sum.sampledUntil, now)), point)
 		r.estimated = r.estimated || len(sum.estimatedTargets) > 0
 	}
+	if in.GetPeakBitsPerSecond() > peakBefore {
+		r.peakStep = stepAt(cmp.Or(sum.sampledUntil, now))
+	}
+	if r.peakStep != 0 {
+		r.chart.raise(r.peakStep, in.GetPeakBitsPerSecond())
+	}
 }
 
 // markEnded marks the incident and its attacks as ended, and clears its reason for paging.
@@ -315,6 +328,7 @@ func (r *incidentRecord) markEnded() {
 	}
 	setEnded(r.overview, r.lastActive)
 	r.inheritedPage = noNeed
+	r.copied = false
 	r.endAttacks(nil)
 	r.logEvent(&pb.IncidentEvent{At: r.overview.GetEnded(), What: "ended", Text: "the incident ended"})
 	r.needsPromptSave = true

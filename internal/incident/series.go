@@ -74,6 +74,27 @@ func (s *series) set(step int64, values seriesPoint) {
 	}
 }
 
+// raise makes the arriving rate of the point that contains a step at least the given one.
+func (s *series) raise(step int64, arrives float64) {
+	point := newSeriesPoint(arrives, Unknown)
+	if s.stepsPerPoint == 0 || int((step-s.firstStep)/s.stepsPerPoint) >= len(s.points) {
+		s.set(step, point)
+	} else if len(s.points) > 0 {
+		known := &s.points[max(step-s.firstStep, 0)/s.stepsPerPoint]
+		known[0] = max(known[0], point[0])
+	}
+}
+
+// firstStepReaching returns the step of the first point with at least the given arriving rate, or 0
+// if there is none.
+func (s *series) firstStepReaching(arrives float64) int64 {
+	least := newSeriesPoint(arrives, Unknown)[0]
+	if i := slices.IndexFunc(s.points, func(p seriesPoint) bool { return p[0] >= least }); i >= 0 && arrives > 0 {
+		return s.firstStep + int64(i)*s.stepsPerPoint
+	}
+	return 0
+}
+
 // lastPointStep returns the step at which the last point begins.
 func (s *series) lastPointStep() int64 {
 	return s.firstStep + int64(max(len(s.points)-1, 0))*s.stepsPerPoint

@@ -134,7 +134,7 @@ type Store struct {
 
 	unreached unreachedSnapshot
 	// leaderNames holds the leader's identities of the open incidents by incident key. It is nil on
-	// the leader, and if the leader is an older version.
+	// the leader.
 	leaderNames map[string]Identity
 	// changedNames holds the identities of the incidents that this leader has opened or changed
 	// since the last step.
@@ -245,6 +245,9 @@ func (store *Store) Add(s *policy.State, sig *attack.Signal, v record.Verdict, n
 		// the detector has restored but no new sample confirms.
 		return
 	default:
+		if since, ok := a.mitigatedSince(s); ok && now.Sub(since) > commitTime && now.Sub(since) <= ResumeWithin {
+			a.First = since // An earlier leader has received the first report.
+		}
 		store.evictIfFull()
 		store.queueChange(k)
 	}
@@ -252,6 +255,22 @@ func (store *Store) Add(s *policy.State, sig *attack.Signal, v record.Verdict, n
 		a.Unlisted = nil
 	}
 	store.attacks[k] = a
+}
+
+// commitTime is the time within which a leader normally stores a report after deciding on it.
+const commitTime = time.Second
+
+// mitigatedSince returns the time at which the report's attack became a cause of its mitigation, and
+// whether it is one.
+func (a *SignalRecord) mitigatedSince(s *policy.State) (time.Time, bool) {
+	if m, ok := s.Mitigation(a.Verdict.Mitigation); ok {
+		for _, c := range m.Causes {
+			if c.Source == a.Source && c.AttackID == a.ID {
+				return c.Since, true
+			}
+		}
+	}
+	return time.Time{}, false
 }
 
 // endReport handles the signal that ends an attack. It deletes the report, unless an upstream
@@ -336,6 +355,13 @@ func (store *Store) queueChange(k Key) {
 func (store *Store) notifyChanged() {
 	close(store.changed)
 	store.changed = make(chan struct{})
+}
+
+// wakeSharer is like notifyChanged, for callers that hold no lock.
+func (store *Store) wakeSharer() {
+	store.mu.Lock()
+	defer store.mu.Unlock()
+	store.notifyChanged()
 }
 
 // Changed returns a channel that is closed as soon as there is a change to send to the followers,

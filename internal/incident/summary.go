@@ -41,15 +41,27 @@ type attackRecord struct {
 
 func attackRecordFromSummary(s *pb.AttackSummary) *attackRecord {
 	a := &attackRecord{
-		summary: s, targets: space.Fewest(ParsePrefixes(s.GetAttack().GetTargets())), lastSeen: s.GetEnded().AsTime(),
+		summary: s, targets: space.Fewest(ParsePrefixes(s.GetAttack().GetTargets())),
 		chart: seriesFromChart(s.GetTraffic(), true), reportedPeak: s.GetAttack().GetBitsPerSecond(),
 	}
-	if s.GetTraffic().GetEstimated() {
-		a.chartedUntil = a.lastSeen.Truncate(Step).Add(-Step)
-	}
+	a.setLastSeen(s.GetEnded().AsTime(), s.GetTraffic().GetEstimated())
 	s.Traffic = nil
 	s.Origin = summaryOriginID(s)
 	return a
+}
+
+// setLastSeen sets the time up to which a loaded attack is known. If its chart comes from flow
+// samples, the last step before that time is sampled again.
+func (a *attackRecord) setLastSeen(at time.Time, sampled bool) {
+	a.lastSeen = at
+	if sampled {
+		a.chartedUntil = at.Truncate(Step).Add(-Step)
+	}
+}
+
+// hasPausedBefore reports whether row is a new attack under a report ID that the record has had.
+func (a *attackRecord) hasPausedBefore(row *MergedAttack, now time.Time) bool {
+	return now.Sub(a.lastSeen) > maxAttackPause && row.First.After(a.lastSeen) && !row.isRepeatedWithoutSamples()
 }
 
 // findAttack returns the attack record that contains one of row's reports, or nil. r may be nil.
@@ -82,7 +94,7 @@ func (r *incidentRecord) updateAttacks(s *policy.State, act *incidentActivity, n
 			continue
 		}
 		targets := row.fullTargets(s)
-		if a == nil || current[a] || (now.Sub(a.lastSeen) > maxAttackPause && !row.isRepeatedWithoutSamples()) {
+		if a == nil || current[a] || a.hasPausedBefore(row, now) {
 			a = r.findOrAddAttack(row, targets, current, now)
 		}
 		if a == nil {
@@ -213,10 +225,13 @@ type Measurement struct {
 }
 
 // SetMeasurement stores a measurement in the summaries of the victim's attacks, and adds the
-// sampled sources to their incidents.
+// sampled sources to their incidents. It does nothing on a follower.
 func (store *Store) SetMeasurement(s *policy.State, v *Victim, m Measurement) {
 	store.incidents.mu.Lock()
 	defer store.incidents.mu.Unlock()
+	if !store.incidents.writes {
+		return
+	}
 	for _, row := range v.Rows {
 		r := store.incidents.open[store.incidents.incidentKeyFor(row)]
 		a := r.findAttack(row)

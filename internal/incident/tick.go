@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -17,8 +18,7 @@ import (
 )
 
 // staleUpdateAge is the age at which the leader's last update counts as stale, which is after three
-// missed updates. A follower then stops updating incidents, because it would only repeat the last
-// state that it received.
+// missed updates.
 const staleUpdateAge = 3 * Step
 
 // catchUpTime is how long a new leader that does not know the open incidents waits for them. It
@@ -35,6 +35,8 @@ type incidentActivity struct {
 	// mitigations lists the mitigations that have no report.
 	mitigations []*record.Mitigation
 	harm        *pb.Harm
+	// elapsed is the time for which the incident's current state counts at this tick.
+	elapsed time.Duration
 }
 
 // tickPass holds the state of one call of Store.Tick. Its methods require the lock of the
@@ -46,64 +48,81 @@ type tickPass struct {
 	now     time.Time
 	effects Effects
 	active  map[incidentKey]*incidentActivity
-	// awaitingMark holds the keys of the victims whose incident the leader has marked as not an
-	// attack, while this node has not received the mark yet.
-	awaitingMark map[string]bool
 	// activeKeys lists the keys of the map active in a deterministic order.
 	activeKeys []incidentKey
 
-	follows bool // true if this node is not the leader
 	// attackBits is the total peak rate of the recent attacks, and pagedCount is how many of them have
 	// paged. See summarizeRecentAttacks.
 	attackBits float64
 	pagedCount int
 }
 
-// Tick updates the incidents from the current attacks, mitigations and harm findings, and publishes
-// a new Snapshot. It opens and ends incidents as needed. Every node calls it about once a second.
+// Tick publishes a new Snapshot. On the leader, it first opens, updates and ends the incidents from
+// the current attacks, mitigations and harm findings. Every node calls it about once a second.
 func (store *Store) Tick(s *policy.State, leads bool, now time.Time) {
-	if store.mustWaitForCatchUp(s, leads, now) {
+	if waits := store.mustWaitForCatchUp(s, leads, now); waits || !leads {
+		store.tickCopies(s, now)
 		return
 	}
-	if leads {
-		store.DropReportsAfterLeaderlessPeriod(s, now)
-	}
-	names, shortLived := store.beginTick(leads, now)
+	store.DropReportsAfterLeaderlessPeriod(s, now)
+	names, shortLived := store.beginTick(now)
 	rows := slices.Concat(store.trackedAttacks(s, "", now), store.buildListing(s, shortLived).merged, store.drillAttacks(now))
-	informed := leads
-	if !leads {
-		asOf := store.LastCompleteAt()
-		upToDate := now.Sub(asOf) <= staleUpdateAge
-		hasNamesOnly := len(names) > 0 && asOf.IsZero()
-		informed = upToDate || hasNamesOnly
-	}
-	t := tickPass{store: store, incidentSet: &store.incidents, state: s, now: now, effects: store.Effects(), active: map[incidentKey]*incidentActivity{}}
-	t.follows = !leads
+	t := store.newTickPass(s, now)
 
 	t.mu.Lock()
+	t.takeOver()
+	t.loadDormantIncidents()
 	t.summarizeRecentAttacks()
-	var opened map[string]Identity
-	if informed {
-		opened = t.rekeyMarkedIncidents(store.Harms(), names, leads)
-		if !leads {
-			t.findVictimsWithUnreplicatedMarks(names)
-		}
-		t.assignActivities(rows, store.Harms())
-		maps.Copy(opened, t.openIncidents(names, leads || names == nil))
-		maps.Copy(opened, t.updateIncidents())
-	}
-	for k, r := range t.open {
-		if now.Sub(r.lastActive) > ResumeWithin {
-			t.retireIncident(k)
-		}
-	}
+	opened := t.rekeyMarkedIncidents(store.Harms())
+	t.assignActivities(rows, store.Harms())
+	maps.Copy(opened, t.openIncidents(names))
+	maps.Copy(opened, t.updateIncidents())
+	t.retireOldIncidents()
 	t.lastTick = now
+	hasNews := s.MemberCount() > 1 && t.hasRecordsToShare()
 	store.publishSnapshot()
 	t.mu.Unlock()
 
-	if leads && len(opened) > 0 {
+	if len(opened) > 0 || hasNews {
 		store.queueIdentities(opened)
 	}
+}
+
+func (store *Store) newTickPass(s *policy.State, now time.Time) *tickPass {
+	return &tickPass{store: store, incidentSet: &store.incidents, state: s, now: now, effects: store.Effects(), active: map[incidentKey]*incidentActivity{}}
+}
+
+// loadDormantIncidents loads the incidents that have outlasted a downtime of the nodes.
+func (t *tickPass) loadDormantIncidents() {
+	for _, in := range t.dormant {
+		if t.hasActiveMitigation(newIncidentRecord(proto.CloneOf(in))) {
+			t.load(in)
+		}
+	}
+	t.dormant = nil
+}
+
+// retireOldIncidents retires the incidents that can no longer be resumed. An incident whose end nobody
+// has seen stays for as long as it has a mitigation.
+func (t *tickPass) retireOldIncidents() {
+	for k, r := range t.open {
+		if t.now.Sub(r.lastActive) <= ResumeWithin {
+			continue
+		}
+		if unfinished := r.interrupted || r.overview.GetEnded() == nil; !unfinished || !t.hasActiveMitigation(r) {
+			t.retireIncident(k)
+		}
+	}
+}
+
+// hasActiveMitigation reports whether one of an incident's mitigations is announced and not expired.
+func (t *tickPass) hasActiveMitigation(r *incidentRecord) bool {
+	for id := range r.loggedChanges {
+		if m, ok := t.state.Mitigation(id); ok && m.Announced() && t.now.Before(m.Expires) && !r.isReusedID(m) {
+			return true
+		}
+	}
+	return false
 }
 
 // mustWaitForCatchUp reports whether a new leader must not assign incident IDs yet, because other
@@ -120,6 +139,8 @@ func (store *Store) mustWaitForCatchUp(s *policy.State, leads bool, now time.Tim
 	store.catchUpSince = time.Time{}
 	if leads {
 		store.namesKnownAt = now
+	} else {
+		store.shortLived = nil
 	}
 	return false
 }
@@ -132,18 +153,16 @@ func (store *Store) CatchingUp() bool {
 	return !store.catchUpSince.IsZero()
 }
 
-// beginTick returns the leader's incident identities, and removes and returns the reports that both
+// beginTick removes and returns the previous leader's incident identities, and the reports that both
 // began and ended since the last tick.
-func (store *Store) beginTick(leads bool, now time.Time) (names map[string]Identity, shortLived []*SignalRecord) {
+func (store *Store) beginTick(now time.Time) (names map[string]Identity, shortLived []*SignalRecord) {
 	store.mu.Lock()
 	defer store.mu.Unlock()
-	names = maps.Clone(store.leaderNames)
+	names = store.leaderNames
+	store.leaderNames = nil
 	shortLived = store.shortLived
 	store.shortLived = nil
 	store.lastTick = now
-	if leads {
-		store.leaderNames = nil
-	}
 	return names, shortLived
 }
 
@@ -260,6 +279,8 @@ func (t *tickPass) assignMitigation(m *record.Mitigation) {
 		}
 	case t.active[k] != nil && slices.ContainsFunc(t.active[k].attacks, onTargets):
 		t.active[k].addMitigation(m)
+	case t.open[k].hasMitigation(m.ID) && t.open[k].awaitsReports(t.now):
+		t.getOrAddActivity(k, m.Created).addMitigation(m)
 	case !t.open[k].hasMitigation(m.ID) && !t.open[manual].hasMitigation(m.ID) && t.now.Sub(announced) < ResumeWithin:
 		t.getOrAddActivity(manual, announced).addMitigation(m)
 	}
@@ -270,16 +291,12 @@ func (a *incidentActivity) addMitigation(m *record.Mitigation) {
 }
 
 // openIncidents opens an incident for each active key that has none, and returns the identities of
-// the new incidents. The argument names holds the IDs that the leader has assigned. An open
-// incident whose ID differs from the leader's is replaced. If the leader has assigned no ID, a new
-// one is generated if mayName is true, and otherwise the incident is not opened yet.
-func (t *tickPass) openIncidents(names map[string]Identity, mayName bool) (opened map[string]Identity) {
+// the new incidents. At a leader's first tick, names holds the identities that the previous leader
+// has assigned, whose records may not have arrived yet. An open incident with another ID is replaced.
+func (t *tickPass) openIncidents(names map[string]Identity) (opened map[string]Identity) {
 	opened = map[string]Identity{}
 	for _, k := range t.activeKeys {
 		key := k.String()
-		if t.awaitingMark[key] {
-			continue
-		}
 		id := names[key].ID
 		if t.open[k.withMarkedID(id)] != nil && id != k.markedID {
 			// The ID belongs to an incident that has since been marked as not an attack.
@@ -295,11 +312,11 @@ func (t *tickPass) openIncidents(names map[string]Identity, mayName bool) (opene
 			}
 			t.retireIncident(k)
 		}
-		if id == "" && !mayName || len(t.open) >= MaxAttacks {
+		if len(t.open) >= MaxAttacks {
 			continue
 		}
 		began := t.active[k].began
-		in := &pb.Incident{Id: cmp.Or(id, t.unusedIncidentID(k, began)), Kind: k.kind, Customer: string(k.customer), Began: timestamppb.New(began)}
+		in := &pb.Incident{Id: cmp.Or(id, t.unusedIncidentID(k, t.replicatedStart(t.active[k]))), Kind: k.kind, Customer: string(k.customer), Began: timestamppb.New(began)}
 		if k.customer != "" && k.prefix.IsValid() {
 			in.Link = k.prefix.String()
 		}
@@ -309,6 +326,20 @@ func (t *tickPass) openIncidents(names map[string]Identity, mayName bool) (opene
 		opened[key] = identityOf(in)
 	}
 	return opened
+}
+
+// replicatedStart returns the start of a new incident as the raft log records it, which is a moment
+// before the leader stores the report. Every leader derives the same ID from that time.
+func (t *tickPass) replicatedStart(a *incidentActivity) time.Time {
+	start := a.began
+	for _, row := range a.attacks {
+		for _, report := range row.Reports {
+			if since, ok := report.mitigatedSince(t.state); ok && since.Before(start) && a.began.Sub(since) <= commitTime {
+				start = since
+			}
+		}
+	}
+	return start
 }
 
 // groupIDFor returns the group ID for a new incident. The second argument is the group that the
@@ -331,12 +362,12 @@ func (t *tickPass) updateIncidents() (repaged map[string]Identity) {
 	repaged = map[string]Identity{}
 	elapsed := t.timeSinceLastTick()
 	for k, r := range t.open {
-		awaitsMark := len(t.awaitingMark) > 0 && t.awaitingMark[k.String()]
-		if awaitsMark || k.kind == kindCircuit {
+		if k.kind == kindCircuit {
 			continue
 		}
 		r.overview.Followed = durationpb.New(r.overview.GetFollowed().AsDuration() + elapsed)
 		page, hold := r.overview.GetPagedFor(), r.overview.GetPageHold()
+		status := r.overview.GetStatus()
 		if a := t.active[k]; a != nil {
 			t.updateIncident(r, a)
 		} else {
@@ -344,7 +375,11 @@ func (t *tickPass) updateIncidents() (repaged map[string]Identity) {
 		}
 		if r.overview.GetPagedFor() != page || r.overview.GetPageHold() != hold {
 			r.needsPromptSave = true
+			r.share = shareNow
 			repaged[k.String()] = identityOf(r.overview)
+		}
+		if r.overview.GetStatus() != status {
+			r.share = shareNow
 		}
 		r.logMitigations(t.state)
 	}
@@ -354,9 +389,13 @@ func (t *tickPass) updateIncidents() (repaged map[string]Identity) {
 // retireIncident removes an incident from the open ones, and queues it for saving. The caller must
 // hold all.mu.
 func (all *incidentSet) retireIncident(k incidentKey) {
-	if len(all.retired) < MaxAttacks {
-		// The queue must stay bounded even if nothing saves its entries.
-		all.retired = append(all.retired, all.open[k].toStoredIncident())
-	}
+	all.queueForSaving(all.open[k])
 	delete(all.open, k)
+}
+
+// queueForSaving queues a record that leaves the map open. The caller must hold all.mu.
+func (all *incidentSet) queueForSaving(r *incidentRecord) {
+	if len(all.retired) < MaxAttacks { // The queue must stay bounded even if nothing saves it.
+		all.retired = append(all.retired, r)
+	}
 }

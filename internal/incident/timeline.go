@@ -42,6 +42,7 @@ func (r *incidentRecord) logEvent(e *pb.IncidentEvent) {
 	}
 	r.timeline = trimEvents(slices.Insert(r.timeline, place, e), keptFirstEvents, maxEvents)
 	r.dirty = true
+	r.share = shareNow
 }
 
 // trimEvents shortens all to at most limit events. It keeps the given number of first events, and
@@ -93,12 +94,17 @@ func (r *incidentRecord) logMitigations(s *policy.State) {
 		if !ok {
 			continue
 		}
-		reused := string(m.Customer) != r.overview.GetCustomer() || r.restored && m.Created.After(r.lastActive)
-		if !reused && m.Changed != r.loggedChanges[id] {
+		if !r.isReusedID(m) && m.Changed != r.loggedChanges[id] {
 			r.loggedChanges[id] = m.Changed
 			r.logMitigation(m)
 		}
 	}
+}
+
+// isReusedID reports whether m only has the ID of one of the incident's mitigations, as can happen
+// after a backup was restored.
+func (r *incidentRecord) isReusedID(m *record.Mitigation) bool {
+	return string(m.Customer) != r.overview.GetCustomer() || r.restored && m.Created.After(r.lastActive)
 }
 
 func (r *incidentRecord) logMitigation(m *record.Mitigation) {

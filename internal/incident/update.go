@@ -1,7 +1,6 @@
 package incident
 
 import (
-	"cmp"
 	"maps"
 	"time"
 
@@ -13,6 +12,8 @@ import (
 // Update is the attack state that the leader sends to its followers.
 type Update struct {
 	At time.Time
+	// From names the leader. The receiver sets it from the connection.
+	From string
 	// Full is true for a full update, in which Attacks is the complete set and Sums covers the step
 	// that has just ended. In a partial update, Attacks holds only the attacks that began since the
 	// last step.
@@ -27,10 +28,12 @@ type Update struct {
 	Harms            []*pb.Harm // set only in a full update
 	HarmCheckFailure string     // set only in a full update
 	// Incidents holds the identities of the open incidents by incident key. A partial update has
-	// only the new and changed ones. It is nil if the leader is an older version.
+	// only the new and changed ones.
 	Incidents map[string]Identity
 	// Circuits holds the incidents of congested circuits, with their details.
 	Circuits []*pb.Incident
+	// Records holds the result of Store.RecordsForFollowers. A leader of c57adb1d sends none.
+	Records []*pb.Incident
 }
 
 // Identity holds the ID, the group and the reason for paging that the leader has assigned to an
@@ -64,10 +67,9 @@ func (store *Store) Changes(now time.Time) Update {
 // Apply applies an update from the leader to a follower's Store.
 func (store *Store) Apply(s *policy.State, update Update) {
 	defer store.edits.Add(1)
-	store.replaceCircuitIncidents(update)
+	store.storeCopies(update)
 	if update.Full {
 		store.curves.recordStep(s, lastCompletedStep(update.At), update.Sums, store.cfg.MaxThrough, unreachedSnapshot{update.At, update.Unreached})
-		update.Effects.Others = cmp.Or(update.Effects.Others, UnknownEffect("the leader runs an older version than this node: upgrade it"))
 		store.histories.recordStep(s, lastCompletedStep(update.At), update.Sums, update.Effects)
 		store.PublishEffects(update.Effects)
 		store.missingRules.Store(&missingRulesSnapshot{update.MissingRules, update.At})

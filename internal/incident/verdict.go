@@ -62,9 +62,8 @@ type StatusWithReason struct {
 	Reason reason.Code
 }
 
-// DeriveStatus derives the status of a current attack from the attack's own fields alone. Statuses are
-// also set elsewhere: StatusOf derives one for attacks from older nodes, and setEnded, ForDisplay
-// and SetDisplayedEnd set the status Over on ended incidents and attacks.
+// DeriveStatus derives the status of a current attack from the attack's own fields alone. It is the
+// only source of the status of an ongoing attack or incident. One that has an end is Over.
 func (row *MergedAttack) DeriveStatus() StatusWithReason {
 	e := row.Effect
 	problem := row.unresolvedProblem()

@@ -102,7 +102,7 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 func (p *Printer) printAttackTotal(r *pb.ListAttacksResponse, estimates bool) {
 	counts := map[string]int{}
 	for _, a := range r.GetAttacks() {
-		counts[incident.StatusOf(a)]++
+		counts[a.GetStatus()]++
 	}
 	var byStatus, sentences []string
 	for _, status := range []string{incident.NeedsYou, incident.Checking, incident.Protected, incident.Watching, incident.Over} {
@@ -139,7 +139,7 @@ func (p *Printer) printCustomerCommands(r *pb.ListAttacksResponse) {
 	for _, a := range r.GetAttacks() {
 		// The summary of a full circuit has already given the command for the attacks behind it.
 		behindCircuit := a.GetAssessment().GetAction() == incident.CallProvider && len(r.GetCircuits()) > 0
-		if incident.StatusOf(a) != incident.NeedsYou || behindCircuit || done[a.GetCustomer()] {
+		if a.GetStatus() != incident.NeedsYou || behindCircuit || done[a.GetCustomer()] {
 			continue
 		}
 		done[a.GetCustomer()] = true

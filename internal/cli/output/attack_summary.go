@@ -26,7 +26,7 @@ func (p *Printer) Attack(r *pb.GetAttackResponse) error {
 	s := r.GetSummary()
 	a := s.GetAttack()
 	ongoing := s.GetEnded() == nil
-	status := incident.StatusOf(a)
+	status := a.GetStatus()
 	assessment := a.GetAssessment()
 	period := "reported for " + p.formatAge(a.GetFirstReported())
 	if !ongoing {

@@ -18,7 +18,7 @@ func statusCell(status string) cell {
 // attackStatusCell returns the STATUS cell of a current attack, with the ID of its mitigation in
 // parentheses.
 func attackStatusCell(a *pb.Attack) cell {
-	out := statusCell(incident.StatusOf(a))
+	out := statusCell(a.GetStatus())
 	if ids := a.GetMitigations(); len(ids) > 0 {
 		out.text += " (" + firstAndCount(ids) + ")"
 	} else if id := a.GetMitigation(); id != "" {

@@ -3,7 +3,7 @@
 // A [Scheduler] runs all background queries. [Watch] registers the tasks that measure and describe
 // each victim and that check whether customers are harmed. A [Refiner] adds signatures to the
 // signals of detectors that send none. The results are written to the incident.Store, so its
-// readers never wait for the flow store. Every node describes attacks, but only the leader
+// readers never wait for the flow store. Only the leader describes attacks,
 // estimates the effect of rules, checks for harm and refines signals.
 //
 // Packages node and replay set up the Scheduler and its tasks. Package api passes signals through

@@ -25,7 +25,7 @@ const (
 	// DefaultMaxLoss is the default for Config.MaxLoss.
 	DefaultMaxLoss = 0.1
 	// measureInterval is the minimum time between two measurements of a victim. It is multiplied by
-	// slowdownFactor if the victim has long had no attack, or if the flow store is on disk.
+	// slowdownFactor on followers, if the victim has long had no attack, or if the store is on disk.
 	measureInterval = 5 * time.Second
 	slowdownFactor  = 6
 	// staleAfter is how long a result remains valid without a newer response from the flow store.
@@ -209,7 +209,9 @@ type measurement struct {
 func (w *watcher) next(now time.Time) *job {
 	var v *victim
 	for _, one := range w.victims {
-		wanted := w.leads || w.isDescriptionDue(one, now)
+		// A follower measures attacks only to have their baselines if it becomes the leader. By then,
+		// the flow store may no longer hold the time before the attack.
+		wanted := w.leads || len(one.Rows) > 0
 		ready := wanted && !one.due.After(now)
 		if ready && (v == nil || one.isDueBefore(v)) {
 			v = one
@@ -234,7 +236,7 @@ func (w *watcher) next(now time.Time) *job {
 // isDescriptionDue reports whether the attack on a victim should be described again, which happens
 // once per incident.Step.
 func (w *watcher) isDescriptionDue(v *victim, now time.Time) bool {
-	return len(v.Rows) > 0 && now.Sub(v.description.lastAttempt) >= incident.Step
+	return w.leads && len(v.Rows) > 0 && now.Sub(v.description.lastAttempt) >= incident.Step
 }
 
 func (m *measurement) query(ctx context.Context) (err error) {
@@ -253,11 +255,11 @@ func (m *measurement) query(ctx context.Context) (err error) {
 	return err
 }
 
-// recordMeasurement processes the result of a measurement and schedules the next one. Every node
-// stores the attack's description, and the leader also updates the victim's estimate.
+// recordMeasurement processes the result of a measurement and schedules the next one. The leader
+// stores the attack's description and updates the victim's estimate.
 func (w *watcher) recordMeasurement(v *victim, m *measurement, err error, now time.Time) {
 	wait := measureInterval
-	if !w.deps.Scheduler.isStoreInMemory() || !v.isAttacked() && now.Sub(v.since) > impact.BaselinePeriod {
+	if !w.leads || !w.deps.Scheduler.isStoreInMemory() || !v.isAttacked() && now.Sub(v.since) > impact.BaselinePeriod {
 		wait *= slowdownFactor
 	}
 	v.queried = true
@@ -274,11 +276,11 @@ func (w *watcher) recordMeasurement(v *victim, m *measurement, err error, now ti
 		v.samplesBeforeFilter = v.samplesBeforeFilter || m.BeforeFilter && m.Settled
 	}
 	s := w.deps.State()
-	if !m.chartFrom.IsZero() {
-		w.deps.Incidents.SetMeasurement(s, v.Victim, v.updateDescription(s, m, failure))
-	}
 	if !w.leads {
 		return
+	}
+	if !m.chartFrom.IsZero() {
+		w.deps.Incidents.SetMeasurement(s, v.Victim, v.updateDescription(s, m, failure))
 	}
 	if c := w.harm.suspects[v.Customer]; c != nil && err != nil && classifyQueryError(err) == incident.StoreSilent {
 		c.recordMissedCheck() // The check's own query may take much longer to time out.

@@ -148,7 +148,7 @@ func deleteEntry(tx *bolt.Tx, key []byte) error {
 }
 
 // writeEntry stores e in place of any entry with the same key, and gives it a new sequence number.
-// It takes ownership of e.
+// It modifies e while it runs.
 func writeEntry(tx *bolt.Tx, e *pb.HistoryEntry) error {
 	key := entryKey(e)
 	if err := deleteEntry(tx, key); err != nil {
@@ -160,6 +160,8 @@ func writeEntry(tx *bolt.Tx, e *pb.HistoryEntry) error {
 				return err
 			}
 		}
+		sources := in.GetSources()
+		defer func() { in.Sources = sources }()
 		in.Sources = nil
 	}
 	sequence, err := bucket(tx, changesBucket).NextSequence()
@@ -170,10 +172,15 @@ func writeEntry(tx *bolt.Tx, e *pb.HistoryEntry) error {
 	return errors.Join(err, putMessage(tx, entriesBucket, key, e), bucket(tx, indexBucket).Put(key, x), bucket(tx, changesBucket).Put(x.sequence(), key))
 }
 
-// storeEntries merges entries into the file in batches. It returns errDiskFull if the disk is
-// nearly full.
+// storeEntries merges copies of entries into the file in batches. It returns errDiskFull if the disk
+// is nearly full.
 func (h *History) storeEntries(entries []*pb.HistoryEntry) error {
-	return h.storeEntriesFrom(fromElsewhere, entries)
+	for some := range slices.Chunk(entries, batchSize) {
+		if err := h.storeBatch(fromElsewhere, some); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // entryOrigin tells whether the incident store already knows the contents of an entry.
@@ -184,29 +191,27 @@ const (
 	fromIncidentStore
 )
 
-// storeEntriesFrom is like storeEntries, for entries of the given origin.
-func (h *History) storeEntriesFrom(origin entryOrigin, entries []*pb.HistoryEntry) error {
-	for some := range slices.Chunk(entries, batchSize) {
-		if isDiskNearlyFull(h.cfg.Dir) {
-			return errDiskFull
-		}
-		err := h.file.update(func(tx *bolt.Tx) error {
-			for _, e := range some {
-				if err := h.mergeEntry(tx, origin, proto.CloneOf(e)); err != nil {
-					return err
-				}
-			}
-			return nil
-		})
-		if err != nil {
-			return err
-		}
+// storeBatch merges entries of the given origin into the file in one transaction. Entries from the
+// incident store are not copied, and lose their source addresses if those have expired.
+func (h *History) storeBatch(origin entryOrigin, entries []*pb.HistoryEntry) error {
+	if isDiskNearlyFull(h.cfg.Dir) {
+		return errDiskFull
 	}
-	return nil
+	return h.file.update(func(tx *bolt.Tx) error {
+		for _, e := range entries {
+			if origin == fromElsewhere {
+				e = proto.CloneOf(e)
+			}
+			if err := h.mergeEntry(tx, origin, e); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
 }
 
 // mergeEntry merges e with the stored entry of the same key, and passes the result to the incident
-// store unless all of it came from there. It writes only if the stored entry changes, so that
+// store if that may lack a part of it. It writes only if the stored entry changes, so that
 // replication converges. It skips entries that have expired or cannot be stored.
 func (h *History) mergeEntry(tx *bolt.Tx, origin entryOrigin, e *pb.HistoryEntry) error {
 	key := entryKey(e)
@@ -226,23 +231,31 @@ func (h *History) mergeEntry(tx *bolt.Tx, origin entryOrigin, e *pb.HistoryEntry
 			incident.DeleteSources(in)
 		}
 	}
+	// The incident store has all that it saved itself, unless it took over an ID without its record.
+	storeLacksOld := origin == fromIncidentStore && coversMore(old.GetIncident(), e.GetIncident())
 	if old != nil {
 		e = incident.MergeEntries(old, e)
 	}
 	if in := e.GetIncident(); in != nil && age > h.cfg.KeepSources {
 		incident.DeleteSources(in)
 	}
-	if old != nil || origin != fromIncidentStore {
-		// Merging an incident with itself would take most of the time of a first save.
+	changed := !proto.Equal(e, old)
+	if storeLacksOld || (changed && origin == fromElsewhere) {
 		h.deps.Incidents.MergeSavedEntry(e, h.deps.Now())
 	}
-	if proto.Equal(e, old) {
+	if !changed {
 		return nil
 	}
 	if in := e.GetIncident(); in != nil {
 		h.scheduleReviewFrom(in.GetBegan().AsTime())
 	}
 	return writeEntry(tx, e)
+}
+
+// coversMore reports whether a stored incident, which may be nil, has a longer past than its new version.
+func coversMore(stored, in *pb.Incident) bool {
+	beganEarlier := stored.GetBegan().AsTime().Before(in.GetBegan().AsTime())
+	return stored != nil && (beganEarlier || stored.GetFollowed().AsDuration() > in.GetFollowed().AsDuration())
 }
 
 // Expire deletes the entries and source addresses whose retention period has ended. If compaction

@@ -48,7 +48,9 @@ const (
 	// thousands of entries do not compete with raft for the disk.
 	checkpointInterval      = 30 * time.Second
 	checkpointDelayPerEntry = 50 * time.Millisecond
-	expireInterval          = time.Hour
+	// maxCheckpointAge exceeds the time between two checkpoints with the most incidents that a node holds.
+	maxCheckpointAge = time.Hour
+	expireInterval   = time.Hour
 	// reviewPauseFactor is the time between two runs of reconcileIncidents, as a multiple of the
 	// duration of one run. It limits these runs to 2 % of one CPU.
 	reviewPauseFactor = 50
@@ -136,7 +138,7 @@ func (h *History) Run(ctx context.Context) error {
 	var checkpoint, expiry, review time.Time
 	for sleep.For(ctx, saveInterval) == nil {
 		now := time.Now() // Scheduling uses the monotonic clock instead of deps.Now.
-		if now.After(review) {
+		if now.After(review) && h.deps.Incidents.Writes() {
 			h.reconcileIncidents(h.deps.State())
 			review = now.Add(reviewPauseFactor * time.Since(now))
 		}
@@ -156,51 +158,80 @@ func (h *History) Run(ctx context.Context) error {
 	return nil
 }
 
-// Save writes the entries that incident.Store.Unsaved(all) returns, and those that earlier calls
-// failed to write. It returns the number of entries that Unsaved returned. Entries that cannot be
-// written are kept in memory, up to maxPending.
-func (h *History) Save(all bool) int {
+// Save writes the entries that earlier calls failed to write, and then those that
+// incident.Store.UnsavedEntries(all) yields, one batch at a time. It returns the number of the latter.
+// Entries that cannot be written are kept in memory, up to maxPending.
+func (h *History) Save(all bool) (count int) {
 	if h.cfg.Dir == "" {
 		return 0
 	}
 	h.saving.Lock()
 	defer h.saving.Unlock()
-	fresh := h.deps.Incidents.CollectUnsavedEntries(all)
-	h.mu.Lock()
-	waiting := slices.Collect(maps.Values(h.pending))
-	h.mu.Unlock()
-	err := h.file.open(h.deps.Now())
-	if err == nil && isDiskNearlyFull(h.cfg.Dir) {
-		// Report a full disk even if there is nothing to save, because a follower may write only
-		// the entries that it pulls.
-		err = errDiskFull
+	wrote, err := h.savePending()
+	batch := make([]*pb.HistoryEntry, 0, batchSize)
+	flush := func() {
+		if err == nil {
+			err = h.storeBatch(fromIncidentStore, batch)
+		}
+		if err != nil {
+			h.keepPending(batch)
+		}
+		count += len(batch)
+		batch = batch[:0]
 	}
-	if err == nil && len(fresh)+len(waiting) == 0 && !all {
-		return 0
+	for e := range h.deps.Incidents.UnsavedEntries(all) {
+		if batch = append(batch, e); len(batch) == batchSize {
+			flush()
+		}
 	}
-	if err == nil {
-		err = h.storeEntriesFrom(fromIncidentStore, slices.Concat(waiting, fresh))
+	if len(batch) > 0 {
+		flush()
 	}
 	if err == nil && all {
 		err = h.file.update(func(tx *bolt.Tx) error {
 			return putMessage(tx, metaBucket, []byte(dayKey), h.deps.Incidents.DayCurve(h.deps.Now()))
 		})
 	}
-	h.recordWriteResult(err)
+	if err != nil || wrote || count > 0 || all {
+		h.recordWriteResult(err)
+	}
+	return count
+}
+
+// savePending opens the file if necessary, writes the entries that earlier calls of Save failed to
+// write, and reports whether there were any. The caller must hold h.saving.
+func (h *History) savePending() (wrote bool, err error) {
+	if err := h.file.open(h.deps.Now()); err != nil {
+		return false, err
+	}
+	if isDiskNearlyFull(h.cfg.Dir) {
+		// Report a full disk even if there is nothing to save, because a follower may write only
+		// the entries that it pulls.
+		return false, errDiskFull
+	}
+	h.mu.Lock()
+	waiting := slices.Collect(maps.Values(h.pending))
+	h.mu.Unlock()
+	if err := h.storeEntries(waiting); err != nil {
+		return false, err
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if err == nil {
-		clear(h.pending)
-		return len(fresh)
-	}
-	for _, e := range fresh {
+	clear(h.pending)
+	return len(waiting) > 0, nil
+}
+
+// keepPending keeps entries that could not be written, as far as there is room.
+func (h *History) keepPending(entries []*pb.HistoryEntry) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, e := range entries {
 		if key := string(entryKey(e)); h.pending[key] != nil || len(h.pending) < maxPending {
 			h.pending[key] = e
 		} else {
 			h.droppedEntries++
 		}
 	}
-	return len(fresh)
 }
 
 // recordWriteResult stores the result of a write, and logs a warning when writes begin to fail.
@@ -304,12 +335,19 @@ func (h *History) resumeRecentEntries() {
 		if getMessage(tx, metaBucket, []byte(dayKey), &day) == nil {
 			h.deps.Incidents.RestoreDayCurve(&day)
 		}
-		for key, entry := range iterateDescending(tx, indexBucket, nil) {
-			recent := incident.ResumeWithin
-			if !isIncidentKey(key) {
-				recent = incident.LongSpan
+		// However long the node was down, the incidents that were ongoing then may continue.
+		var lastSaved time.Time
+		for _, entry := range iterateDescending(tx, indexBucket, []byte(afterIncidents)) {
+			if ended := indexEntry(entry).ended(); ended.After(lastSaved) && !ended.After(now) {
+				lastSaved = ended
 			}
-			if now.Sub(indexEntry(entry).ended()) > recent {
+		}
+		for key, entry := range iterateDescending(tx, indexBucket, nil) {
+			oldest := lastSaved.Add(-maxCheckpointAge)
+			if !isIncidentKey(key) {
+				oldest = now.Add(-incident.LongSpan)
+			}
+			if indexEntry(entry).ended().Before(oldest) {
 				continue
 			}
 			if e := h.getEntry(tx, key, true); e != nil {

@@ -34,10 +34,6 @@ const (
 	// trafficFile has one JSON-encoded oldLine per line.
 	trafficFile = "traffic-history"
 
-	// oldFileRetention is how long migrated files are kept to allow a downgrade. It equals the
-	// retention period of older versions. The files must not stay longer, because they contain
-	// source addresses.
-	oldFileRetention = 7 * 24 * time.Hour
 	// maxOldFileBytes limits how much of each old file is read. Older versions wrote at most 20 MB.
 	maxOldFileBytes = 64 << 20
 )
@@ -116,9 +112,8 @@ func (h *History) isMigrated(info fs.FileInfo) bool {
 	return err == nil && modified.AsTime().Equal(info.ModTime())
 }
 
-// removeOldFiles removes migrated files after oldFileRetention, or earlier if their source
-// addresses would outlast their retention period. It also removes salvaged damaged files after
-// compactionInterval.
+// removeOldFiles removes migrated files, which contain source addresses. It also removes salvaged
+// damaged files after compactionInterval.
 func (h *History) removeOldFiles(now time.Time) {
 	files, _ := os.ReadDir(h.cfg.Dir) // After an error, the next call tries again.
 	for _, f := range files {
@@ -129,10 +124,8 @@ func (h *History) removeOldFiles(now time.Time) {
 		age := now.Sub(info.ModTime())
 		migrated := (f.Name() == summariesFile || f.Name() == trafficFile) && h.isMigrated(info)
 		damaged := strings.HasPrefix(f.Name(), FileName+damagedSuffix) && !strings.HasSuffix(f.Name(), unsalvagedSuffix)
-		sourcesExpired := f.Name() == summariesFile && age+oldFileRetention > h.cfg.KeepSources
-		migratedExpired := migrated && (age > oldFileRetention || sourcesExpired)
 		damagedExpired := damaged && age > compactionInterval
-		if migratedExpired || damagedExpired {
+		if migrated || damagedExpired {
 			if err := os.Remove(filepath.Join(h.cfg.Dir, f.Name())); err != nil {
 				h.deps.Logger.Warn("cannot remove an old history file", "error", err)
 			}

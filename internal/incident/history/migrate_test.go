@@ -32,8 +32,8 @@ func TestLegacyHistoryFilesAreMigratedDespiteDamagedLines(t *testing.T) {
 		path := filepath.Join(dir, name)
 		must(t, errors.Join(os.WriteFile(path, append([]byte("a damaged line\n"), data...), 0o600), os.Chtimes(path, written, written)))
 	}
-	// The history is reopened at each of these times. After more than a day, the old file is
-	// deleted and the attack has left the 24-hour curve.
+	// The history is reopened at each of these times. The old file is deleted at once. After more
+	// than a day, the attack has left the 24-hour curve.
 	for _, after := range []time.Duration{time.Hour, 2 * time.Hour, 8 * day, 20 * day} {
 		now := written.Add(after)
 		h := openHistory(t, dir, now)
@@ -57,8 +57,8 @@ func TestLegacyHistoryFilesAreMigratedDespiteDamagedLines(t *testing.T) {
 		}
 		hasDay := slices.ContainsFunc(h.deps.Incidents.DayCurve(now).GetPoints(), func(p *pb.TrafficPoint) bool { return p.GetArrives() > 2e9 })
 		_, err := os.Stat(filepath.Join(dir, summariesFile))
-		if recent := after < day; hasDay != recent || (err == nil) != recent || len(h.IncompleteReasons(written)) != 1 {
-			t.Errorf("after %s: attack in the 24-hour curve = %v, Stat(old file) = %v, IncompleteReasons() = %q; want attack and file present = %t, and one reason",
+		if recent := after < day; hasDay != recent || err == nil || len(h.IncompleteReasons(written)) != 1 {
+			t.Errorf("after %s: attack in the 24-hour curve = %v, Stat(old file) = %v, IncompleteReasons() = %q; want the attack present = %t, no file, and one reason",
 				after, hasDay, err, h.IncompleteReasons(written), recent)
 		}
 		must(t, h.Close())

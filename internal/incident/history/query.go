@@ -139,8 +139,8 @@ func (h *History) List(f Filter, limit int) []*pb.Incident {
 	return out[:min(len(out), limit)]
 }
 
-// Incident returns a copy of an incident with all details, or nil if it is unknown. It merges this
-// node's own record with those copied from other nodes. For the ID of a duplicate, it returns the
+// Incident returns a copy of an incident with all details, or nil if it is unknown. It merges the
+// record in memory with the stored one. For the ID of a duplicate, it returns the
 // original incident.
 func (h *History) Incident(id string, withSources bool) *pb.Incident {
 	in := incident.Consolidate(h.deps.Incidents.Incident(id, withSources), h.loadEntry([]byte(id), withSources).GetIncident())

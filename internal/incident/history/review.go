@@ -27,7 +27,7 @@ func (h *History) scheduleReviewFrom(t time.Time) {
 
 // reconcileIncidents makes the corrections that merging two copies of one entry cannot make. It merges
 // incidents that were recorded under two IDs. It also records the false alarms that were declared
-// by an older version, or after the incident had left memory. Only Run calls it.
+// by an older version, or after the incident had left memory. Run calls it on the leader.
 func (h *History) reconcileIncidents(s *policy.State) {
 	for m := range s.OverSince(h.reviewedIndex) {
 		if m.FalseAlarm {
@@ -42,7 +42,7 @@ func (h *History) reconcileIncidents(s *policy.State) {
 	if since == nil {
 		return
 	}
-	overlapping, falseAlarmIDs, err := h.findReviewCandidates(s, since.Truncate(time.Second))
+	overlapping, falseAlarmIDs, err := h.findReviewCandidates(s, since.Add(-incident.ResumeWithin).Truncate(time.Second))
 	for _, pair := range overlapping {
 		err = errors.Join(err, h.mergeDuplicate(pair[0], pair[1]))
 	}
@@ -65,8 +65,8 @@ func (h *History) reconcileIncidents(s *policy.State) {
 }
 
 // findReviewCandidates scans the incidents that had not ended before the given time. The first
-// result lists pairs of IDs: an incident, and an earlier incident of the same victim during which
-// it began. The second result lists the incidents whose false alarms are not recorded yet.
+// result lists pairs of IDs: an incident, and an earlier incident of the same victim that it may
+// continue. The second result lists the incidents whose false alarms are not recorded yet.
 func (h *History) findReviewCandidates(s *policy.State, since time.Time) (overlapping [][2]string, falseAlarmIDs []string, err error) {
 	longest := map[string]*pb.Incident{}
 	err = h.file.view(func(tx *bolt.Tx) error {
@@ -83,7 +83,7 @@ func (h *History) findReviewCandidates(s *policy.State, since time.Time) (overla
 				falseAlarmIDs = append(falseAlarmIDs, in.GetId())
 			}
 			earlier := longest[incident.KindAndVictimKey(in)]
-			if earlier != nil && !in.GetBegan().AsTime().After(earlier.GetEnded().AsTime()) {
+			if earlier != nil && in.GetBegan().AsTime().Sub(earlier.GetEnded().AsTime()) <= incident.ResumeWithin {
 				overlapping = append(overlapping, [2]string{in.GetId(), earlier.GetId()})
 			}
 			if in.GetEnded().AsTime().After(earlier.GetEnded().AsTime()) {

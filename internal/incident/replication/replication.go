@@ -88,6 +88,9 @@ func Encode(u incident.Update) []*pb.ShareTrafficRequest {
 	for some := range slices.Chunk(lacking, maxItemsPerMessage) {
 		next().Lacking = some
 	}
+	if len(u.Records) > 0 {
+		next().Records = u.Records
+	}
 	for some := range slices.Chunk(u.Sums, maxItemsPerMessage) {
 		r := next()
 		for _, sum := range some {
@@ -118,6 +121,7 @@ func Decode(u *incident.Update, r *pb.ShareTrafficRequest) error {
 	u.Full = r.GetWhole()
 	u.Harms = append(u.Harms, r.GetHarmed()...)
 	u.Circuits = append(u.Circuits, r.GetCircuits()...)
+	u.Records = append(u.Records, r.GetRecords()...)
 	u.HarmCheckFailure = cmp.Or(u.HarmCheckFailure, r.GetUnchecked())
 	if r.GetNamesIncidents() {
 		u.Incidents = map[string]incident.Identity{}

@@ -171,6 +171,7 @@ func chapters() []chapter {
 		{"The killed node restarts", (*demo).restartKilledNode},
 		{"The reported attacks end", (*demo).endReportedAttacks},
 		{"The false alarm does not return", (*demo).verifyFalseAlarmStaysCorrected},
+		{"The record has survived the leader", (*demo).verifyIncidents},
 	}
 }
 

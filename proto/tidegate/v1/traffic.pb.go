@@ -2220,7 +2220,7 @@ func (x *GetAttackResponse) GetMissing() []string {
 	return nil
 }
 
-// AttackSummary describes the course of an attack. Each node builds it from its own flow store, and
+// AttackSummary describes the course of an attack. The leader builds it from its flow store, and
 // stores it with the incident. Values that come from flow samples are estimates.
 type AttackSummary struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
