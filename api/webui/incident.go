@@ -310,6 +310,11 @@ func (v *incidentView) Victim() string {
 // Outcome returns the incident's outcome as display text.
 func (v *incidentView) Outcome() string { return incident.Outcome(v.Incident) }
 
+// MayHaveEvidence reports whether the incident is of a kind for which source addresses are exported.
+func (v *incidentView) MayHaveEvidence() bool {
+	return v.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK && !v.GetMark().GetNotAnAttack() && !incident.IsDrill(v.Incident)
+}
+
 // Exceptable returns the shown mitigations that the user may withdraw while declaring their traffic
 // legitimate, which creates an exception.
 func (v *incidentView) Exceptable() []*attackView {

@@ -399,3 +399,28 @@ func TestCollateralLossIsShownAsUnknownWhileAttackHarms(t *testing.T) {
 		t.Errorf("Lost() = %s, want %s", got, unknown)
 	}
 }
+
+// TestIncidentHasItsOwnReport checks that an incident's page links to its report, which staff and the
+// customer can read and download, and that a marked incident offers no evidence.
+func TestIncidentHasItsOwnReport(t *testing.T) {
+	const operator = "operator/olga"
+	s := newSiteAtNewestLevel(t)
+	s.apply(&pb.Document{Document: &pb.Document_Policy{Policy: &pb.Policy{Name: "all", Action: &pb.Action{Discard: true}}}})
+	s.reportVector("a", attack.VectorNTPAmplification, "203.0.113.10")
+	page := s.incidentPath()
+	s.checkPage(operator, page, "Report on this incident", "Download the report", "Evidence as CSV")
+	s.checkPage(operator, "/reports", "The last 24 hours")
+	s.checkPage(operator, "/report?days=1&customer=", "Minutes of harm")
+	for _, who := range []string{operator, "customer/uni-a/carl"} {
+		for _, query := range []string{"", "?download=1"} {
+			s.checkPage(who, page+"/report"+query, s.attacks.Snapshot()[0].GetId(), "Time to mitigate", "Timeline", "Mitigations in detail", "M1")
+		}
+	}
+	if code, _, _ := s.do(operator, http.MethodGet, page+"/report?customer=other", nil); code != http.StatusNotFound {
+		t.Errorf("another customer's version of the report: status %d, want 404", code)
+	}
+	s.attacks.Mark(s.attacks.Snapshot()[0].GetId(), &pb.IncidentMark{NotAnAttack: true, Reason: "a survey", At: timestamppb.Now()})
+	s.checkPage(operator, page, "!Evidence as CSV")
+	s.checkPage(operator, page+"/report", "a survey")
+	s.checkPage("customer/uni-a/carl", page+"/report", "!a survey")
+}

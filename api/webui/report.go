@@ -28,8 +28,8 @@ func reportsPage() *page {
 	return &page{path: "/reports", file: "reports.tmpl", tab: "reports", static: true, show: show}
 }
 
-// serveReport serves the report on a mitigation or a period, as a self-contained HTML document that
-// can be saved, or as CSV.
+// serveReport serves the report on a mitigation, an incident or a period, as a self-contained HTML
+// document or as CSV. With the parameter "download", the browser saves the document.
 func (d *Desk) serveReport(w http.ResponseWriter, r *http.Request) {
 	d.serveDocument(w, r, func(api *API) error {
 		q, err := parseReportQuery(r)
@@ -45,17 +45,21 @@ func (d *Desk) serveReport(w http.ResponseWriter, r *http.Request) {
 			return err
 		}
 		if r.URL.Query().Get("as") == "csv" {
-			writeAttachment(w, "incidents", report.CSV, doc.Write)
+			writeAttachment(w, cmp.Or(r.PathValue("id"), "incidents"), report.CSV, doc.Write)
 			return nil
 		}
 		w.Header().Set("Content-Security-Policy", standaloneDocumentCSP)
+		if r.URL.Query().Has("download") {
+			writeAttachment(w, "report-"+cmp.Or(r.PathValue("id"), doc.Made.Format(time.DateOnly)), report.HTML, doc.Write)
+			return nil
+		}
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")
 		_ = doc.Write(w, report.HTML) // A write error means that the client has disconnected.
 		return nil
 	})
 }
 
-// parseReportQuery reads the subject of a report from the request URL. The subject is a mitigation
+// parseReportQuery reads the subject of a report from the request URL. The subject is an
 // ID in the path, a number of past days in the parameter "days", or the inclusive dates in "from"
 // and "to". The parameter "customer" selects that customer's version of the report. If "as" is
 // "overview" or "csv", the incidents are listed without details.
@@ -117,11 +121,8 @@ func (d *Desk) serveDocument(w http.ResponseWriter, r *http.Request, write func(
 }
 
 func writeAttachment(w http.ResponseWriter, name string, f report.Format, write func(io.Writer, report.Format) error) {
-	contentType := "text/csv; charset=utf-8"
-	if f == report.JSON {
-		contentType = "application/json"
-	}
-	w.Header().Set("Content-Type", contentType)
+	types := map[report.Format]string{report.CSV: "text/csv; charset=utf-8", report.HTML: "text/html; charset=utf-8", report.JSON: "application/json"}
+	w.Header().Set("Content-Type", types[f])
 	w.Header().Set("Content-Disposition", fmt.Sprintf("attachment; filename=%q", name+"."+string(f)))
 	_ = write(w, f) // A write error means that the client has disconnected.
 }

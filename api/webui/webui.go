@@ -115,6 +115,7 @@ func New(cfg Config, deps Deps) (*Desk, error) {
 	d.mux.Handle(signin.Path, deps.SignIn)
 	d.mux.HandleFunc("GET /live", d.serveLive)
 	d.mux.HandleFunc("GET /attacks/{id}/report", d.serveReport)
+	d.mux.HandleFunc("GET /incidents/{id}/report", d.serveReport)
 	d.mux.HandleFunc("GET /report", d.serveReport)
 	d.mux.Handle("GET /incidents/{id}/evidence.csv", d.serveEvidence(report.CSV))
 	d.mux.Handle("GET /incidents/{id}/evidence.json", d.serveEvidence(report.JSON))

@@ -29,9 +29,9 @@ type API struct {
 	Incidents pb.IncidentServiceClient
 }
 
-// Query specifies the subject of a report: either some mitigations or a period.
+// Query specifies the subject of a report: some mitigations, one incident or a period.
 type Query struct {
-	IDs []string // mitigation IDs
+	IDs []string // mitigation IDs, or one incident ID
 	// Since is the start of the period, if IDs is empty. The report covers the mitigations that had
 	// not ended by then.
 	Since time.Time
@@ -47,6 +47,9 @@ type Query struct {
 
 // hasEndedAt reports whether the period has ended at time t.
 func (q Query) hasEndedAt(t time.Time) bool { return !q.Until.IsZero() && !t.Before(q.Until) }
+
+// isFuture reports whether q selects a period that has not begun at the given time.
+func (q Query) isFuture(now time.Time) bool { return len(q.IDs) == 0 && q.Since.After(now) }
 
 // WrongCustomerError is the error for a requested mitigation that belongs to another customer. The
 // field Customer is the customer of the query, and Of is the mitigation's actual customer.
@@ -69,7 +72,7 @@ func Collect(ctx context.Context, api API, q Query, now time.Time) (*Report, err
 	if err != nil {
 		return nil, err
 	}
-	mitigations, err := api.fetchMitigations(ctx, q)
+	subject, mitigations, err := api.fetchSelection(ctx, q, now, full, pause)
 	if err != nil {
 		return nil, err
 	}
@@ -115,10 +118,28 @@ func Collect(ctx context.Context, api API, q Query, now time.Time) (*Report, err
 	if !q.Since.IsZero() {
 		out.Since = new(q.Since.UTC())
 	}
-	if len(q.IDs) > 0 {
-		return out, nil
+	switch {
+	case subject != nil:
+		err = api.addSubject(ctx, out, subject, q, customers[q.Customer])
+	case len(q.IDs) == 0:
+		err = api.addPeriodSections(ctx, out, q, customers[q.Customer], pause)
 	}
-	return out, api.addPeriodSections(ctx, out, q, customers[q.Customer], pause)
+	return out, err
+}
+
+// fetchSelection returns the incident that q names, if any, and the mitigations that the report
+// covers. limit and pause apply to the mitigations of an incident.
+func (api API) fetchSelection(ctx context.Context, q Query, now time.Time, limit int, pause time.Duration) (*pb.GetIncidentResponse, []*pb.Mitigation, error) {
+	subject, err := api.fetchSubject(ctx, q)
+	var mitigations []*pb.Mitigation
+	switch {
+	case err != nil, q.isFuture(now):
+	case subject != nil:
+		mitigations, err = api.fetchMitigationsOf(ctx, subject.GetIncident(), limit, pause)
+	default:
+		mitigations, err = api.fetchMitigations(ctx, q)
+	}
+	return subject, mitigations, err
 }
 
 // addPeriodSections adds the parts that only a report on a period has: incidents, attacked links
@@ -131,7 +152,7 @@ func (api API) addPeriodSections(ctx context.Context, r *Report, q Query, c Cust
 	if api.Incidents != nil {
 		err = api.addIncidents(ctx, r, q, c)
 	}
-	if err != nil || q.OverviewOnly {
+	if err != nil || q.OverviewOnly || q.isFuture(r.Made) {
 		return err
 	}
 	if api.Links != nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/tidegate/tidegate/internal/display"
 )
 
-// writeCSV writes a row for each mitigation and for each attack without one. An empty cell means
-// that the value is unknown. Numbers are integers, because the decimal separator depends on the
+// writeCSV writes a row for each full circuit, each mitigation and each attack without one. An empty
+// cell means that the value is unknown. Numbers are integers, because the decimal separator depends on the
 // locale. Percentages are rounded toward the worse result.
 func (r *Report) writeCSV(w io.Writer) error {
 	rows := [][]string{{
@@ -25,6 +25,13 @@ func (r *Report) writeCSV(w io.Writer) error {
 		}
 		// The conversion to float32 removes rounding errors: as a float64, 0.07 × 100 is above 7.
 		return fmt.Sprintf("%.0f", round(float64(float32(*v*100))))
+	}
+	for _, c := range r.Circuits {
+		row := make([]string, len(rows[0]))
+		copy(row, []string{
+			c.ID, c.Name(), strings.Join(c.Vectors, ", "), strings.Join(c.Targets, " "), circuitOutcome, timeCell(&c.Began), timeCell(c.Ended), c.FullText(), numberCell(c.Peak),
+		})
+		rows = append(rows, row)
 	}
 	for _, m := range r.Mitigations {
 		o := m.Outcome
@@ -51,14 +58,19 @@ func (r *Report) writeCSV(w io.Writer) error {
 		copy(row, []string{"", a.Customer, a.Vector, strings.Join(a.Targets, " "), "no rule", a.Began.UTC().Format(time.DateTime), timeCell(a.Ended), a.Why, numberCell(a.Peak)})
 		rows = append(rows, row)
 	}
-	return writeRows(w, rows, r.missingData())
+	return writeRows(w, rows, r.MissingData())
 }
 
-func (r *Report) missingData() []string {
-	if r.Overview == nil {
+// MissingData returns the gaps in the incident history that affect the report, each as a clause.
+func (r *Report) MissingData() []string {
+	switch {
+	case r.Subject != nil:
+		return r.Subject.Missing
+	case r.Overview != nil:
+		return r.Overview.Missing
+	default:
 		return nil
 	}
-	return r.Overview.Missing
 }
 
 func numberCell(v *float64) string {

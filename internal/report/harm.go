@@ -3,10 +3,11 @@ package report
 import (
 	"fmt"
 	"slices"
+
+	"github.com/tidegate/tidegate/internal/incident"
 )
 
-// Harm sums up how long the incidents of a period harmed customers. An incident counts in full in
-// each period that it overlaps.
+// Harm sums up how long the incidents of a period harmed customers within that period.
 type Harm struct {
 	Minutes        float64 `json:"minutes"`
 	UnknownMinutes float64 `json:"unknown_minutes"`
@@ -17,7 +18,7 @@ type Harm struct {
 	Unrecorded int `json:"unrecorded_incidents"`
 }
 
-func sumIncidentHarm(attacks []Incident) Harm {
+func sumIncidentHarm(attacks []Incident, p incident.Period) Harm {
 	var out Harm
 	var back []float64
 	for _, in := range attacks {
@@ -25,7 +26,7 @@ func sumIncidentHarm(attacks []Incident) Harm {
 		out.UnknownMinutes += orZero(in.UnknownMinutes)
 		if in.HarmMinutes == nil && in.Ended != nil {
 			out.Unrecorded++
-			out.UnknownMinutes += in.Ended.Sub(in.Began).Minutes()
+			out.UnknownMinutes += in.Ended.Sub(in.Began).Minutes() * p.ShareOf(in.Began, *in.Ended)
 		}
 		if in.SecondsToBack != nil {
 			back = append(back, *in.SecondsToBack)

@@ -25,6 +25,8 @@ const (
 	maxListedIncidents = 500
 	// maxNamedPerCell is the maximum number of vectors or targets that a table cell lists by name.
 	maxNamedPerCell = 3
+	// circuitOutcome is the outcome of a circuit's incident in CSV.
+	circuitOutcome = "circuit full"
 )
 
 // Incident is one row of the incident history.
@@ -47,12 +49,17 @@ type Incident struct {
 	Status string `json:"status,omitempty"`
 	Result string `json:"result"` // detailed outcome, as display text
 	// HarmMinutes is how long the customer was harmed, and UnknownMinutes how long there was no
-	// evidence either way. Both are nil if an older version recorded the incident.
+	// evidence either way. In a report on a period, they count only the time inside it. Both are nil
+	// if an older version recorded the incident.
 	HarmMinutes    *float64 `json:"harm_minutes"`
 	UnknownMinutes *float64 `json:"unknown_minutes"`
 	// SecondsToBack is how long the customer was harmed or not known to be online, until evidence
 	// showed that it stayed online. It is nil if there was no such evidence.
 	SecondsToBack *float64 `json:"seconds_to_back"`
+
+	// Circuit names the upstream whose full circuit explains the incident. It is omitted from a
+	// customer's version.
+	Circuit string `json:"circuit,omitempty"`
 
 	kind     incident.OutcomeKind
 	hadRules bool
@@ -179,32 +186,66 @@ func previousPeriodStart(since, until time.Time) time.Time {
 	return since.Add(-until.Sub(since))
 }
 
-// addOverview fetches the incidents of the period, and sets r.Incidents and r.Overview.
+// addOverview fetches the incidents of the period, and sets r.Circuits, r.Incidents and r.Overview.
 func (api API) addOverview(ctx context.Context, r *Report, q Query, c Customer) error {
-	req := &pb.ListIncidentsRequest{Customer: q.Customer, Limit: incidentsPerPage}
-	if !q.Since.IsZero() {
-		req.Since = timestamppb.New(q.Since)
-	}
+	req := &pb.ListIncidentsRequest{Customer: q.Customer, Since: incident.TimeProto(q.Since), WithCircuits: q.Customer == ""}
 	end := r.Made
 	if !q.Until.IsZero() && q.Until.Before(end) {
 		end = q.Until
 		req.Until = timestamppb.New(end)
 	}
-	var missing []string
+	if q.isFuture(r.Made) { // The list would have the ongoing incidents.
+		r.Overview = overviewOf(nil, q.Since, q.Since)
+		return nil
+	}
+	all, missing, err := api.listIncidents(ctx, req)
+	if err != nil {
+		return err
+	}
+	period := incident.Period{From: q.Since, Until: incident.TimeFrom(req.GetUntil())}
+	for _, in := range all {
+		if incident.IsCircuitIncident(in) {
+			r.Circuits = append(r.Circuits, circuitOf(in, all, period, r.Made))
+			continue
+		}
+		one := rowFor(in, q, c)
+		if one.HarmMinutes != nil {
+			harmed, unknown := incident.HarmWithin(in, period, r.Made)
+			one.HarmMinutes = new(harmed.Minutes())
+			one.UnknownMinutes = new(unknown.Minutes())
+		}
+		r.Incidents = append(r.Incidents, one)
+	}
+	slices.SortStableFunc(r.Circuits, func(a, b Circuit) int { return cmp.Compare(b.FullMinutes, a.FullMinutes) })
+	slices.SortStableFunc(r.Incidents, func(a, b Incident) int { return a.Began.Compare(b.Began) })
+	r.Overview = overviewOf(r.Incidents, q.Since, end)
+	r.Overview.Missing = missing
+	return nil
+}
+
+// rowFor returns the row of an incident. c is the customer if q selects a customer's version.
+func rowFor(in *pb.Incident, q Query, c Customer) Incident {
+	out := incidentOf(in)
+	if in.GetLink() != "" {
+		out.Targets = []string{in.GetLink()}
+	} else if q.Customer != "" {
+		out.Targets = slices.DeleteFunc(out.Targets, func(target string) bool { return !c.owns(target) })
+	}
+	if q.Customer == "" {
+		out.Circuit = in.GetUpstream()
+	}
+	return out
+}
+
+// listIncidents returns the incidents that req selects from all pages, and the gaps in the history.
+func (api API) listIncidents(ctx context.Context, req *pb.ListIncidentsRequest) (all []*pb.Incident, missing []string, err error) {
+	req.Limit = incidentsPerPage
 	for {
 		page, err := api.Incidents.ListIncidents(ctx, req)
 		if err != nil {
-			return err
+			return nil, nil, err
 		}
-		for _, in := range page.GetIncidents() {
-			one := incidentOf(in)
-			if in.GetLink() != "" {
-				one.Targets = []string{in.GetLink()}
-			} else if q.Customer != "" {
-				one.Targets = slices.DeleteFunc(one.Targets, func(target string) bool { return !c.owns(target) })
-			}
-			r.Incidents = append(r.Incidents, one)
-		}
+		all = append(all, page.GetIncidents()...)
 		if len(page.GetMissing()) >= len(missing) {
 			// The longest list is kept, because a gap that closes during pagination still affects
 			// the earlier pages.
@@ -212,13 +253,9 @@ func (api API) addOverview(ctx context.Context, r *Report, q Query, c Customer) 
 		}
 		req.PageToken = page.GetNextPageToken()
 		if req.GetPageToken() == "" {
-			break
+			return all, missing, nil
 		}
 	}
-	slices.SortStableFunc(r.Incidents, func(a, b Incident) int { return a.Began.Compare(b.Began) })
-	r.Overview = overviewOf(r.Incidents, q.Since, end)
-	r.Overview.Missing = missing
-	return nil
 }
 
 // ListedIncidents returns the newest incidents, up to maxListedIncidents, for the table of
@@ -227,20 +264,31 @@ func (r *Report) ListedIncidents() []Incident {
 	return r.Incidents[max(len(r.Incidents)-maxListedIncidents, 0):]
 }
 
-// writeIncidentsCSV writes a row for each incident.
+// writeIncidentsCSV writes a row for each full circuit, and then for each other incident.
 func (r *Report) writeIncidentsCSV(w io.Writer) error {
 	rows := [][]string{{
 		"incident", "customer_id", "customer", "vectors", "targets", "began_utc", "ended_utc", "peak_bits_per_second", "peak_packets_per_second",
 		"outcome", "seconds_to_mitigate", "mitigations", "result", "harm_seconds", "unknown_seconds", "seconds_to_back",
+		"circuit", "circuit_full_seconds",
 	}}
+	for _, c := range r.Circuits {
+		// The harm is in the rows of the customers, so that the sum of a column counts it once.
+		rows = append(rows, []string{
+			c.ID, "", c.Name(), strings.Join(c.Vectors, ", "), strings.Join(c.Targets, " "), timeCell(&c.Began), timeCell(c.Ended),
+			numberCell(c.Peak), "", circuitOutcome, "", "",
+			circuitOutcome, "", "", "",
+			c.Upstream, secondsCell(&c.FullMinutes),
+		})
+	}
 	for _, in := range r.Incidents {
 		rows = append(rows, []string{
 			in.ID, in.CustomerID, in.Customer, strings.Join(in.Vectors, ", "), strings.Join(in.Targets, " "), timeCell(&in.Began), timeCell(in.Ended),
 			numberCell(in.Peak), numberCell(in.PeakPackets), in.Outcome, numberCell(in.SecondsToMitigate), strings.Join(in.Mitigations, " "),
 			in.Result, secondsCell(in.HarmMinutes), secondsCell(in.UnknownMinutes), numberCell(in.SecondsToBack),
+			in.Circuit, "",
 		})
 	}
-	return writeRows(w, rows, r.missingData())
+	return writeRows(w, rows, r.MissingData())
 }
 
 func secondsCell(minutes *float64) string {

@@ -155,7 +155,7 @@ func overviewOf(all []Incident, from, to time.Time) *Overview {
 		}
 	}
 	o.Incidents = len(attacks)
-	o.Harm = sumIncidentHarm(attacks)
+	o.Harm = sumIncidentHarm(attacks, incident.Period{From: from, Until: to})
 	if len(delays) > 0 {
 		o.MedianSecondsToMitigate = median(delays)
 		o.LongestSecondsToMitigate = new(slices.Max(delays))
@@ -198,13 +198,13 @@ func (o *Overview) Notes() string {
 		notes = append(notes, "In "+format.Plural(o.Outages, "incident")+" all traffic to the targets was discarded, which counts as harm and not as mitigated.")
 	}
 	if o.Harm.Unrecorded > 0 {
-		notes = append(notes, "Harm was not recorded for "+format.Plural(o.Harm.Unrecorded, "older incident")+", whose entire duration counts as unknown.")
+		notes = append(notes, "Harm was not recorded for "+format.Plural(o.Harm.Unrecorded, "older incident")+", whose duration counts as unknown.")
 	}
 	if rest := o.Incidents - o.Mitigated - o.Failed - o.Outages; rest > 0 {
 		notes = append(notes, fmt.Sprintf("Without a rule: %d on link addresses, %d in observe mode, %d other.", o.OnLinks, o.Observed, rest-o.OnLinks-o.Observed))
 	}
 	if o.BeganEarlier > 0 {
-		notes = append(notes, format.Plural(o.BeganEarlier, "incident")+" began before this period.")
+		notes = append(notes, format.Plural(o.BeganEarlier, "incident")+" began before this period. Only harm inside the period counts.")
 	}
 	if o.Excepted > 0 {
 		notes = append(notes, "Not counted: "+format.Plural(o.Excepted, "event")+" under an exception, such as a planned transfer.")

@@ -32,8 +32,13 @@ type Report struct {
 	Since    *time.Time `json:"since,omitempty"`
 	Until    *time.Time `json:"until,omitempty"`
 
-	// OverviewOnly is true if the fields after Incidents are left empty. Overview and Incidents are
-	// set only in a report on a period.
+	// Subject is set only in a report on one incident.
+	Subject *Subject `json:"incident,omitempty"`
+	// Circuits lists the full transit circuits, the longest first. A customer's version has none.
+	Circuits []Circuit `json:"circuits,omitempty"`
+
+	// OverviewOnly is true if the fields after Incidents are left empty. Overview is set only in a
+	// report on a period.
 	OverviewOnly bool       `json:"overview_only,omitempty"`
 	Overview     *Overview  `json:"overview,omitempty"`
 	Incidents    []Incident `json:"incidents,omitempty"`
@@ -54,6 +59,12 @@ type LinkAttack struct {
 	Vector   string    `json:"vector,omitempty"`
 	Began    time.Time `json:"began"`
 	Peak     *float64  `json:"peak_bits_per_second"` // nil if unknown
+}
+
+// HasDetails reports whether the report has a section on mitigations. That of an incident is omitted
+// if the cluster stores none of them.
+func (r *Report) HasDetails() bool {
+	return !r.OverviewOnly && (r.Subject == nil || len(r.Mitigations) > 0)
 }
 
 // InFull returns the mitigations that are described in detail, each in its own section.

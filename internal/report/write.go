@@ -55,7 +55,7 @@ func (r *Report) Write(w io.Writer, f Format) error {
 	case JSON:
 		err = writeJSON(&b, r)
 	case CSV:
-		if r.OverviewOnly {
+		if r.OverviewOnly || r.Subject != nil {
 			err = r.writeIncidentsCSV(&b)
 		} else {
 			err = r.writeCSV(&b)

@@ -19,10 +19,11 @@ import (
 	"github.com/tidegate/tidegate/internal/report"
 )
 
-const reportLong = `A report on a period starts with a one-page overview: incidents by customer and
-vector, peaks, time to mitigate, false alarms and a chart. The list of incidents
-and the details of recent mitigations follow. With --customer, the report is for
-that customer and names no other customer or person. Times without a zone are local.
+const reportLong = `A report on a period starts with full transit circuits and an overview: incidents by
+customer and vector, peaks, time to mitigate, false alarms and a chart. The list of
+incidents and the details of recent mitigations follow. Instead of a period, name one
+incident or some mitigations. With --customer, the report is for that customer and
+names no other customer or person. Times without a zone are local.
 
 CSV output has a row for each recent mitigation, and for each attack without a rule.
 With --overview, it has a row for each incident, as far back as the history goes.
@@ -30,6 +31,7 @@ With --overview, it has a row for each incident, as far back as the history goes
   tidegate report --since 2026-11-01 --until 2026-11-30 --overview -f november.html
   tidegate report --since 365d --overview -f year.csv
   tidegate report --since 30d --customer uni-a -f uni-a.html
+  tidegate report I20261231-031500-4f2a9c07 -f incident.html
   tidegate report M17 -f m17.html`
 
 // ReportCommand returns the command "tidegate report".
@@ -57,10 +59,8 @@ func ReportCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if r.Overview != nil {
-				for _, missing := range r.Overview.Missing {
-					a.PrintNotice("warning: the report is incomplete: " + missing)
-				}
+			for _, missing := range r.MissingData() {
+				a.PrintNotice("warning: the report is incomplete: " + missing)
 			}
 			return writeReport(a, file, form, r.Write)
 		})
