@@ -31,18 +31,21 @@ func (r *incidentRecord) toStoredIncident() *pb.Incident {
 // wasInterrupted reports whether a stored incident was ongoing when it was saved, so that its end is
 // only the time of that save.
 func wasInterrupted(in *pb.Incident) bool {
-	if in.GetEnded() == nil || in.GetFollowed() == nil { // Migrated incidents were never followed.
-		return false
-	}
+	// Migrated incidents and those of circuits are not followed.
+	return in.GetEnded() != nil && in.GetFollowed() != nil && !hasLoggedEnd(in)
+}
+
+// hasLoggedEnd reports whether a leader has ended a stored incident, and has not resumed it since.
+func hasLoggedEnd(in *pb.Incident) bool {
 	for _, e := range slices.Backward(in.GetTimeline()) {
 		switch e.GetWhat() {
 		case "resumed":
-			return true
+			return false
 		case "ended": // Older versions logged nothing when they resumed an incident after a restart.
-			return in.GetEnded().AsTime().Sub(e.GetAt().AsTime()) > staleUpdateAge
+			return in.GetEnded().AsTime().Sub(e.GetAt().AsTime()) <= staleUpdateAge
 		}
 	}
-	return true
+	return false
 }
 
 // UnsavedEntries yields the history entries that need saving, and marks each as saved. These are the
@@ -160,7 +163,7 @@ func (r *incidentRecord) isSupersededBy(in *pb.Incident, writes bool) bool {
 // mergeFrom adds what a saved copy of the incident has and r lacks, such as the last events of a
 // leader that has failed. writes is true on the leader.
 func (r *incidentRecord) mergeFrom(in *pb.Incident, writes bool) {
-	hasEnded := !writes && !wasInterrupted(in) && !in.GetEnded().AsTime().Before(r.lastActive)
+	hasEnded := !writes && hasLoggedEnd(in) && !in.GetEnded().AsTime().Before(r.lastActive)
 	if !r.restored && !hasEnded && !r.isSupersededBy(in, writes) {
 		r.setRecordedFields(mergeLiveIncident(r.copyWithSources(), in))
 		return

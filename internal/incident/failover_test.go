@@ -7,12 +7,14 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/testing/protocmp"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/record"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // share sends the leader's full update to a follower, and runs the follower's tick.
@@ -229,5 +231,21 @@ func TestMergeKeepsAnAttackThatOneNodeMissed(t *testing.T) {
 	}
 	if !proto.Equal(merged, incident.MergeEntries(complete, merged)) || !proto.Equal(merged, incident.MergeEntries(missed, merged)) {
 		t.Error("merging either copy into the merged entry changed it, want it unchanged")
+	}
+}
+
+// TestCheckpointDoesNotEndFollowersCopy checks that a saved entry, which always has an end, leaves the
+// copy of an ongoing incident open even if it is the newer one.
+func TestCheckpointDoesNotEndFollowersCopy(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []pb.IncidentKind{pb.IncidentKind_INCIDENT_KIND_ATTACK, pb.IncidentKind_INCIDENT_KIND_CIRCUIT} {
+		in := &pb.Incident{Id: "I1", Kind: kind, Began: timestamppb.New(began)}
+		follower := incident.New(incident.Config{})
+		follower.Apply(policy.NewState(), incident.Update{At: began, Records: []*pb.Incident{in}})
+		in.Ended = timestamppb.New(began.Add(time.Second))
+		follower.MergeSavedEntry(incident.NewHistoryEntry(in), began.Add(time.Second))
+		if got := onlyIncident(t, follower); got.GetEnded() != nil {
+			t.Errorf("incident = %v, want it ongoing", got)
+		}
 	}
 }

@@ -323,6 +323,7 @@ func (t *tickPass) openIncidents(names map[string]Identity) (opened map[string]I
 		in.Group = t.groupIDFor(in, names[key].Group)
 		t.open[k] = newIncidentRecord(in)
 		t.open[k].needsPromptSave = true
+		t.open[k].inheritedPage = names[key].PagedFor
 		opened[key] = identityOf(in)
 	}
 	return opened

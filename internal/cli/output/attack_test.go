@@ -18,7 +18,12 @@ func estimatedAttacks(p *Printer) error {
 		}
 	}
 	attack := func(customer, target, id string, state pb.AttackState, code, why string, e *pb.Effect) *pb.Attack {
+		status := "checking"
+		if why != "" {
+			status = "needs_you"
+		}
 		return &pb.Attack{
+			Status:   status,
 			Customer: customer, Targets: []string{target}, Vector: "memcached_amplification", BitsPerSecond: 1.5e9, FirstReported: stamp(-150 * time.Second),
 			State: state, Mitigation: id, WhyCode: code, Why: why, Effect: e, PassedShare: e.PassedShare, Estimated: e.PassedShare != nil, Hit: why != "",
 		}
@@ -46,7 +51,7 @@ func TestWideAttackListShowsEstimatesAndReasons(t *testing.T) {
 	for _, want := range []string{
 		// The first string is from the row of M12 in estimatedAttacks, which matches 99 % of the
 		// attack, passes 1 %, and drops 49 % of all legitimate traffic and 98 % of one service.
-		"~99 %    ~1 %    ~49 %       ~98 %  udp/53 replies", "uni-a, 203.0.113.9/32: M11 lets 60 % through (estimate), mostly SYN flood.",
+		"~99 %    ~1 %    ~49 %       ~98 %    udp/53 replies", "uni-a, 203.0.113.9/32: M11 lets 60 % through (estimate), mostly SYN flood.",
 		"uni-b, 198.51.100.1/32: Not estimated: an exporter is silent.",
 	} {
 		if !strings.Contains(out.String(), want) {
@@ -62,7 +67,7 @@ func TestAttackRowsFit100Columns(t *testing.T) {
 	for n := 10; n <= len(longest); n++ {
 		a := &pb.Attack{
 			Customer: "line\nbreak-" + strings.Repeat("université-", 5), Targets: []string{longest[:n]}, TargetCount: 200, Vector: "memcached_amplification",
-			State: pb.AttackState_ATTACK_STATE_OPEN, Mitigation: "M12345", WhyCode: "gets_through", FirstReported: stamp(-150 * time.Second), Estimated: true,
+			State: pb.AttackState_ATTACK_STATE_OPEN, Status: "needs_you", Mitigation: "M12345", WhyCode: "gets_through", FirstReported: stamp(-150 * time.Second), Estimated: true,
 			PassedShare: new(1.0), Effect: &pb.Effect{AttackBitsPerSecond: new(9.12e9), ServiceLostShare: new(1.0), Harms: true},
 		}
 		out := renderTable(t, Printer{}, func(p *Printer) error { return p.Attacks(&pb.ListAttacksResponse{Attacks: []*pb.Attack{a}}) })

@@ -370,15 +370,15 @@ func goldenCases() map[string]func(p *Printer) error {
 			return p.Attacks(&pb.ListAttacksResponse{Read: read, AsOf: stamp(0), Total: 6, TotalOpen: 3, Attacks: []*pb.Attack{
 				{
 					Source: "fnm", AttackId: "1", Customer: "uni-a", Vector: "gre_flood", Targets: []string{"203.0.113.9/32"}, BitsPerSecond: 1.234e9, ThroughBitsPerSecond: new(1.234e9),
-					FirstReported: stamp(-time.Minute), State: pb.AttackState_ATTACK_STATE_OPEN, WhyCode: "no_policy", Why: "no policy takes vector gre_flood",
+					FirstReported: stamp(-time.Minute), State: pb.AttackState_ATTACK_STATE_OPEN, Status: "needs_you", WhyCode: "no_policy", Why: "no policy takes vector gre_flood",
 				},
 				{
 					Customer: "uni-a", Vector: "udp_flood", Targets: []string{"203.0.113.10/32", "203.0.113.11/32"}, BitsPerSecond: 42e9, ThroughBitsPerSecond: new(4.2e9),
-					FirstReported: stamp(-time.Hour), State: pb.AttackState_ATTACK_STATE_OPEN, Mitigation: "M7", WhyCode: "gets_through", Why: "M7 lets 10 % through",
+					FirstReported: stamp(-time.Hour), State: pb.AttackState_ATTACK_STATE_OPEN, Status: "needs_you", Mitigation: "M7", WhyCode: "gets_through", Why: "M7 lets 10 % through",
 				},
-				{Customer: "uni-b", Link: "100.64.0.0/30", Targets: []string{"100.64.0.2/32"}, State: pb.AttackState_ATTACK_STATE_OPEN, Why: "100.64.0.2/32 lies in a link"},
-				{Customer: "uni-b", Vector: "dns_amplification", Targets: []string{"198.51.100.0/28"}, BitsPerSecond: 2e6, State: pb.AttackState_ATTACK_STATE_AWAITING, Mitigation: "M9"},
-				{Customer: "uni-b", Vector: "dns_amplification", Targets: []string{"198.51.100.9/32"}, BitsPerSecond: 2e6, ThroughBitsPerSecond: new(2e3), State: pb.AttackState_ATTACK_STATE_HELD, Mitigation: "M8"},
+				{Customer: "uni-b", Link: "100.64.0.0/30", Targets: []string{"100.64.0.2/32"}, State: pb.AttackState_ATTACK_STATE_OPEN, Status: "needs_you", Why: "100.64.0.2/32 lies in a link"},
+				{Customer: "uni-b", Vector: "dns_amplification", Targets: []string{"198.51.100.0/28"}, BitsPerSecond: 2e6, State: pb.AttackState_ATTACK_STATE_AWAITING, Status: "needs_you", Mitigation: "M9"},
+				{Customer: "uni-b", Vector: "dns_amplification", Targets: []string{"198.51.100.9/32"}, BitsPerSecond: 2e6, ThroughBitsPerSecond: new(2e3), State: pb.AttackState_ATTACK_STATE_HELD, Status: "checking", Mitigation: "M8"},
 			}})
 		},
 		"attacks-estimated": estimatedAttacks,
@@ -390,7 +390,7 @@ func goldenCases() map[string]func(p *Printer) error {
 		"attacks-upstream": func(p *Printer) error {
 			return p.Attacks(&pb.ListAttacksResponse{Read: read, AsOf: stamp(0), Total: 1, Attacks: []*pb.Attack{{
 				Customer: "uni-a", Vector: "udp_flood", Targets: []string{"203.0.113.9/32"}, FirstReported: stamp(-time.Minute),
-				State: pb.AttackState_ATTACK_STATE_UNPROVEN, Mitigation: "M7", WhyCode: "part", Why: "M7 asks ix to discard it, and ix discards a part only",
+				State: pb.AttackState_ATTACK_STATE_UNPROVEN, Status: "checking", Mitigation: "M7", WhyCode: "part", Why: "M7 asks ix to discard it, and ix discards a part only",
 			}}})
 		},
 		"upstreams": func(p *Printer) error {

@@ -26,6 +26,7 @@ attacks:
   signatures: []
   attack_ids: []
   transits: []
+  status: needs_you
 - customer: uni-a
   vector: memcached_amplification
   targets:
@@ -55,6 +56,7 @@ attacks:
   signatures: []
   attack_ids: []
   transits: []
+  status: needs_you
 - customer: polytechnic-institute
   vector: memcached_amplification
   targets:
@@ -80,6 +82,7 @@ attacks:
   signatures: []
   attack_ids: []
   transits: []
+  status: checking
 - customer: uni-b
   vector: memcached_amplification
   targets:
@@ -98,6 +101,7 @@ attacks:
   signatures: []
   attack_ids: []
   transits: []
+  status: checking
 total: 4
 total_open: 1
 as_of: '2026-11-23T03:04:05Z'

@@ -14,6 +14,7 @@ attacks:
   signatures: []
   attack_ids: []
   transits: []
+  status: checking
 total: 1
 as_of: '2026-11-23T03:04:05Z'
 read:

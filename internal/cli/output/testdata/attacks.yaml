@@ -17,6 +17,7 @@ attacks:
   signatures: []
   attack_ids: []
   transits: []
+  status: needs_you
 - customer: uni-a
   vector: udp_flood
   targets:
@@ -35,6 +36,7 @@ attacks:
   signatures: []
   attack_ids: []
   transits: []
+  status: needs_you
 - customer: uni-b
   link: 100.64.0.0/30
   targets:
@@ -47,6 +49,7 @@ attacks:
   signatures: []
   attack_ids: []
   transits: []
+  status: needs_you
 - customer: uni-b
   vector: dns_amplification
   targets:
@@ -60,6 +63,7 @@ attacks:
   signatures: []
   attack_ids: []
   transits: []
+  status: needs_you
 - customer: uni-b
   vector: dns_amplification
   targets:
@@ -74,6 +78,7 @@ attacks:
   signatures: []
   attack_ids: []
   transits: []
+  status: checking
 total: 6
 total_open: 3
 as_of: '2026-11-23T03:04:05Z'
