@@ -245,7 +245,7 @@ func (store *Store) Add(s *policy.State, sig *attack.Signal, v record.Verdict, n
 		// the detector has restored but no new sample confirms.
 		return
 	default:
-		if since, ok := a.mitigatedSince(s); ok && now.Sub(since) > commitTime && now.Sub(since) <= ResumeWithin {
+		if since, ok := store.mitigatedSince(s, a); ok && now.Sub(since) > commitTime && now.Sub(since) <= ResumeWithin {
 			a.First = since // An earlier leader has received the first report.
 		}
 		store.evictIfFull()
@@ -260,13 +260,13 @@ func (store *Store) Add(s *policy.State, sig *attack.Signal, v record.Verdict, n
 // commitTime is the time within which a leader normally stores a report after deciding on it.
 const commitTime = time.Second
 
-// mitigatedSince returns the time at which the report's attack became a cause of its mitigation, and
+// mitigatedSince returns the time at which a report's attack became a cause of its mitigation, and
 // whether it is one.
-func (a *SignalRecord) mitigatedSince(s *policy.State) (time.Time, bool) {
+func (store *Store) mitigatedSince(s *policy.State, a *SignalRecord) (time.Time, bool) {
 	if m, ok := s.Mitigation(a.Verdict.Mitigation); ok {
 		for _, c := range m.Causes {
 			if c.Source == a.Source && c.AttackID == a.ID {
-				return c.Since, true
+				return store.localTime(c.Since), true
 			}
 		}
 	}

@@ -118,7 +118,7 @@ func (t *tickPass) retireOldIncidents() {
 // hasActiveMitigation reports whether one of an incident's mitigations is announced and not expired.
 func (t *tickPass) hasActiveMitigation(r *incidentRecord) bool {
 	for id := range r.loggedChanges {
-		if m, ok := t.state.Mitigation(id); ok && m.Announced() && t.now.Before(m.Expires) && !r.isReusedID(m) {
+		if m, ok := t.state.Mitigation(id); ok && m.Announced() && t.store.LogTime(t.now).Before(m.Expires) && !r.isReusedID(m) {
 			return true
 		}
 	}
@@ -267,7 +267,7 @@ func (t *tickPass) assignMitigation(m *record.Mitigation) {
 	switch {
 	case t.open[k].hasMitigation(m.ID) && t.cutsOffTargets(m):
 		// The outage lasts as long as the rule, even if the attack has ended.
-		t.getOrAddActivity(k, AttackStartOf(m)).addMitigation(m)
+		t.getOrAddActivity(k, t.store.localTime(AttackStartOf(m))).addMitigation(m)
 	case m.Policy != "":
 		// The mitigation is active but has no report, for example because reports are lost in a
 		// restart.
@@ -280,7 +280,7 @@ func (t *tickPass) assignMitigation(m *record.Mitigation) {
 	case t.active[k] != nil && slices.ContainsFunc(t.active[k].attacks, onTargets):
 		t.active[k].addMitigation(m)
 	case t.open[k].hasMitigation(m.ID) && t.open[k].awaitsReports(t.now):
-		t.getOrAddActivity(k, m.Created).addMitigation(m)
+		t.getOrAddActivity(k, t.store.localTime(m.Created)).addMitigation(m)
 	case !t.open[k].hasMitigation(m.ID) && !t.open[manual].hasMitigation(m.ID) && t.now.Sub(announced) < ResumeWithin:
 		t.getOrAddActivity(manual, announced).addMitigation(m)
 	}
@@ -335,7 +335,7 @@ func (t *tickPass) replicatedStart(a *incidentActivity) time.Time {
 	start := a.began
 	for _, row := range a.attacks {
 		for _, report := range row.Reports {
-			if since, ok := report.mitigatedSince(t.state); ok && since.Before(start) && a.began.Sub(since) <= commitTime {
+			if since, ok := t.store.mitigatedSince(t.state, report); ok && since.Before(start) && a.began.Sub(since) <= commitTime {
 				start = since
 			}
 		}
