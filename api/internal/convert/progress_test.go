@@ -117,3 +117,31 @@ func TestProgressDoesNotReviveModeThatDocumentEnded(t *testing.T) {
 		}
 	}
 }
+
+// TestProgressKeepsObserveModeIfDocumentsCameFirst rebuilds a cluster in two applies.
+func TestProgressKeepsObserveModeIfDocumentsCameFirst(t *testing.T) {
+	now := time.Date(2027, 1, 4, 12, 0, 0, 0, time.UTC)
+	old, rebuilt := newProgressCluster(t, now), newProgressCluster(t, now)
+	old.apply(customerWithMode("mitigate"))
+	old.write(&decide.SetModeRequest{Mode: inventory.DetectionObserve, All: true})
+	rebuilt.apply(customerWithMode("mitigate"))
+	rebuilt.apply(customerWithMode("mitigate"), ProgressProto(old.state))
+	if customer, _ := rebuilt.state.Customer("a"); rebuilt.state.CustomerMode(customer) != inventory.DetectionObserve {
+		t.Errorf("mode = %q, want the exported observe", rebuilt.state.CustomerMode(customer))
+	}
+}
+
+func TestProgressDoesNotReviveRemovedLinkPlan(t *testing.T) {
+	now := time.Date(2027, 1, 4, 12, 0, 0, 0, time.UTC)
+	c := newProgressCluster(t, now)
+	c.apply(customerWithMode(""), &pb.Document{Document: &pb.Document_Customer{Customer: &pb.Customer{Id: "b", Official: []string{"192.0.2.0/24"}}}})
+	for _, id := range []string{"a", "b"} {
+		c.write(&decide.PlanLinksRequest{Plan: links.Plan{Customer: id, Deadline: links.DayOf(now) + 30}})
+	}
+	progress := ProgressProto(c.state)
+	c.write(&decide.PlanLinksRequest{Plan: links.Plan{Customer: "a"}})
+	c.apply(progress)
+	if plan := c.state.LinkPlan("a"); !plan.Empty() {
+		t.Errorf("plan = %+v, want it still removed", plan)
+	}
+}

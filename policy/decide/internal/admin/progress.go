@@ -59,6 +59,9 @@ func (p Progress) AddTo(d decision.Decision, s *policy.State, e policy.Entry) de
 	}
 	text := fmt.Sprintf("%s restores %s, %s and the records of %s", ref, format.Plural(len(missing.Modes), "detection mode"),
 		format.Plural(len(missing.LinkPlans), "link plan"), format.Plural(len(missing.LinkBlocks), "link block"))
+	if live := missing.liveNames(); len(live) > 0 {
+		text += "; this takes live: " + format.ListAtMost(live, maxOverridden)
+	}
 	caution(text)
 	plan.Added = append(slices.Clip(plan.Added), ref)
 	if len(d.Changes) == 0 {
@@ -66,6 +69,20 @@ func (p Progress) AddTo(d decision.Decision, s *policy.State, e policy.Entry) de
 	}
 	d.Changes = slices.Concat(d.Changes, changes, []policy.Change{&policy.NoteDifferences{Lines: []string{text}}})
 	return d
+}
+
+// liveNames names what the modes of p take live.
+func (p Progress) liveNames() (names []string) {
+	for _, m := range p.Modes {
+		switch {
+		case m.Mode != inventory.DetectionMitigate:
+		case m.For == inventory.DocumentRef{}:
+			names = append(names, "all customers without a mode of their own")
+		default:
+			names = append(names, m.For.String())
+		}
+	}
+	return names
 }
 
 // compare returns the records of p that s lacks, and describes those for which s has another value.
@@ -78,20 +95,25 @@ func (p Progress) compare(s *policy.State) (missing Progress, overridden []strin
 	for _, m := range p.Modes {
 		stated[m] = true
 	}
-	if len(stored) == 0 {
-		// A mode in a stored document may be what has ended the exported one.
-		missing.Modes = slices.DeleteFunc(slices.Clone(p.Modes), func(m policy.PutDetectionMode) bool {
-			document, _ := s.Document(m.For)
-			return inventory.DetectionOf(document).Mode != ""
-		})
+	// A document that states a mode may have ended the exported one. Any other mode that s lacks
+	// proves that s never had them.
+	neverStored := slices.ContainsFunc(p.Modes, func(m policy.PutDetectionMode) bool {
+		document, _ := s.Document(m.For)
+		return inventory.DetectionOf(document).Mode == ""
+	})
+	if len(stored) == 0 && neverStored {
+		missing.Modes = p.Modes
 	}
 	if len(missing.Modes) < len(p.Modes) && !maps.Equal(stored, stated) {
 		overridden = append(overridden, "the detection modes")
 	}
+	// A plan that is missing beside other exported ones was removed by a command.
+	hasPlans := slices.ContainsFunc(p.LinkPlans, func(l links.Plan) bool { return !s.LinkPlan(inventory.CustomerID(l.Customer)).Empty() })
 	for _, plan := range p.LinkPlans {
 		plan.MovesTo = space.Outermost(plan.MovesTo)
+		_, known := s.Customer(inventory.CustomerID(plan.Customer))
 		switch old := s.LinkPlan(inventory.CustomerID(plan.Customer)); {
-		case old.Empty() && !plan.Empty():
+		case old.Empty() && !plan.Empty() && (!known || !hasPlans):
 			missing.LinkPlans = append(missing.LinkPlans, plan)
 		case plan.Owner != old.Owner || plan.Deadline != old.Deadline || plan.Notes != old.Notes || !slices.Equal(plan.MovesTo, old.MovesTo):
 			overridden = append(overridden, "the link plan of "+plan.Customer)
