@@ -40,9 +40,9 @@ creates additional nodes that join that node's cluster:
 
 With --exporter, it also sets up attack detection from those routers' flows, for a new or an existing
 node, and makes the collector the node's flow store unless it has one. New members get the existing
-node's alerts, mail, flow store, SNMP settings and secrets. With --member, it adds the new nodes and
-join: true to an existing config file, which keeps that node from starting a second cluster if it
-loses its data. A repeated command changes nothing.
+node's alerts, mail, flow store, SNMP settings and secrets. With --member, it adds the new nodes to an
+existing config file, with join: true if that node has run, which keeps it from starting a second
+cluster if it loses its data. A repeated command changes nothing.
 
 With --deploy, it runs on any machine, and writes one directory for each node, which is that node's
 /etc/tidegate. It updates them when the flags or the --settings change:
@@ -359,6 +359,10 @@ func printJoinSteps(p *output.Printer, plan *newnode.ClusterSpec, lacks newnode.
 		p.Sentence("Then restart the node without its speaker, so that routers keep the rules:\n\n  %s\n", nodeRestartCommandLine(plan.ConfigFile()))
 	}
 	printCopySteps(p, plan)
+	if lacks.FoundTogether {
+		p.Sentence("Node %s has no data here. If it has never run, start it too: the nodes then found the cluster together, "+
+			"and you can skip the last step.\n", plan.Self.Name)
+	}
 	p.Sentence("Once the new nodes are running, add them to the cluster:\n")
 	where := ""
 	if plan.Dir != newnode.SystemDir {

@@ -37,8 +37,8 @@ func (p *ClusterSpec) WriteDeployment() (changed []string, err error) {
 		return nil, err
 	}
 	texts[generatedFile] = digests
-	if _, err := os.Lstat(p.Dir); errors.Is(err, fs.ErrNotExist) {
-		texts[".gitignore"] = "# This directory holds private keys.\n*\n"
+	for _, dir := range p.keyDirs(nodes) {
+		texts[filepath.Join(dir, ".gitignore")] = "# This directory holds private keys.\n*\n"
 	}
 	before := p.snapshot(nodes)
 	own := fileOwner{-1, -1} // The owner is set on the nodes.
@@ -116,15 +116,20 @@ func (p *ClusterSpec) dropEditedFiles(texts map[string]string) (string, error) {
 
 func digestOf(data []byte) string { return fmt.Sprintf("%x", sha256.Sum256(data)) }
 
-// snapshot returns the digest of each readable file of the CA, the administrator and the nodes, by
-// its path in the spec's directory.
-func (p *ClusterSpec) snapshot(nodes []Node) map[string]string {
+// keyDirs returns the directories of the CA, the administrator and the nodes, relative to the spec's.
+func (p *ClusterSpec) keyDirs(nodes []Node) []string {
 	dirs := []string{filepath.Base(p.CADir()), filepath.Base(p.AdminDir())}
 	for _, n := range nodes {
 		dirs = append(dirs, n.Name)
 	}
+	return dirs
+}
+
+// snapshot returns the digest of each readable file of the CA, the administrator and the nodes, by
+// its path in the spec's directory.
+func (p *ClusterSpec) snapshot(nodes []Node) map[string]string {
 	out, root := map[string]string{}, os.DirFS(p.Dir)
-	for _, dir := range dirs {
+	for _, dir := range p.keyDirs(nodes) {
 		// The function below returns no error, so neither does WalkDir.
 		_ = fs.WalkDir(root, dir, func(path string, _ fs.DirEntry, _ error) error {
 			if data, err := fs.ReadFile(root, path); err == nil {

@@ -26,6 +26,10 @@ func hasRun(cfg *node.Config) bool {
 	return err == nil
 }
 
+// joins reports whether nodes that are added to the one with the configuration cfg join an existing
+// cluster. Otherwise they found it together with that node.
+func joins(cfg *node.Config) bool { return cfg.Cluster.Join || hasRun(cfg) }
+
 // membersAfterAdding returns the local node, whose configuration is cfg, the other members that cfg
 // lists, and the new nodes. It omits listed members that a new node replaces.
 func (p *ClusterSpec) membersAfterAdding(cfg *node.Config) []node.Member {
@@ -46,13 +50,13 @@ func clashes(m node.Member, others []node.Member) bool {
 	return slices.ContainsFunc(others, func(o node.Member) bool { return o.ID == m.ID || o.API == m.API || o.Raft == m.Raft })
 }
 
-// recordPeers adds joinSetting and the new nodes to the config file of the local node, which has
-// founded its cluster and has the configuration cfg. It returns a note for the operator, which is
-// empty if the file needs no change.
+// recordPeers adds the new nodes to the config file of the local node, which has the configuration
+// cfg, and adds joinSetting if that node has founded its cluster. It returns a note for the
+// operator, which is empty if the file needs no change.
 func (p *ClusterSpec) recordPeers(cfg *node.Config) string {
 	var added []string
 	data, err := os.ReadFile(p.ConfigFile())
-	if err == nil && !cfg.Cluster.Join {
+	if err == nil && !cfg.Cluster.Join && hasRun(cfg) {
 		data, err = withJoinSetting(data)
 		added = append(added, strconv.Quote(joinSetting))
 	}
@@ -74,7 +78,11 @@ func (p *ClusterSpec) recordPeers(cfg *node.Config) string {
 	}
 	const purpose = "so that the node never starts a second cluster if it loses its data"
 	if err != nil {
-		return fmt.Sprintf("Caution: set %q in the cluster section of %s, %s. The file cannot be changed: %v.", joinSetting, p.ConfigFile(), purpose, err)
+		step := fmt.Sprintf("set %q", joinSetting)
+		if !joins(cfg) {
+			step = "list all members"
+		}
+		return fmt.Sprintf("Caution: %s in the cluster section of %s, %s. The file cannot be changed: %v.", step, p.ConfigFile(), purpose, err)
 	}
 	return fmt.Sprintf("Added %s to %s, %s.", strings.Join(added, ", "), p.ConfigFile(), purpose)
 }

@@ -12,7 +12,7 @@ import (
 
 // TestAddNodesPreventsSecondCluster checks that AddNodes sets "join: true" in the file of a first
 // node that has already run, in any YAML layout, so that it cannot found a second cluster. The file
-// must list the new nodes too, as must theirs. A node that never ran can still found its cluster.
+// must list the new nodes too, as must theirs. A node that never ran founds the cluster with them.
 func TestAddNodesPreventsSecondCluster(t *testing.T) {
 	const (
 		head    = "# A comment.\nnode: n1\ndata_dir: data\nbgp: {asn: 65001, router_id: 192.0.2.1}\n" + tlsLine + "\n"
@@ -61,12 +61,12 @@ func TestAddNodesPreventsSecondCluster(t *testing.T) {
 				t.Fatal(err)
 			}
 			after, err := node.ReadConfig(p.ConfigFile())
-			if err != nil || after.Cluster.Join != tt.hasRun || (len(after.Cluster.Members) == 3) != tt.hasRun {
-				t.Errorf("cluster section = %+v, %v (note: %s); want join and 3 members: %t", after.Cluster, err, required.Note, tt.hasRun)
+			if err != nil || after.Cluster.Join != tt.hasRun || len(after.Cluster.Members) != 3 {
+				t.Errorf("cluster section = %+v, %v (note: %s); want 3 members, and join: %t", after.Cluster, err, required.Note, tt.hasRun)
 			}
 			added, err := node.ReadConfig(filepath.Join(p.Dir, "n3", FileName))
-			if err != nil || !added.Cluster.Join || len(added.Cluster.Members) != 3 {
-				t.Errorf("cluster section of n3 = %+v, %v; want join and 3 members", added.Cluster, err)
+			if err != nil || added.Cluster.Join != tt.hasRun || len(added.Cluster.Members) != 3 {
+				t.Errorf("cluster section of n3 = %+v, %v; want 3 members, and join: %t", added.Cluster, err, tt.hasRun)
 			}
 		})
 	}

@@ -169,6 +169,8 @@ type RequiredConfig struct {
 	AffectsSpeaker bool
 	// Note tells the operator about a setting that AddNodes has added to the file, or could not add.
 	Note string
+	// FoundTogether is true if the local node has no data here, so that it probably has never run.
+	FoundTogether bool
 }
 
 // AddNodes writes the files for nodes that will join the local node, which has the configuration
@@ -199,7 +201,7 @@ func (p *ClusterSpec) AddNodes(cfg *node.Config) (required RequiredConfig, err e
 	}
 	grows := false
 	for _, n := range p.Others {
-		members, join := p.membersAfterAdding(cfg), true
+		members, join := p.membersAfterAdding(cfg), joins(cfg)
 		if slices.Contains(cfg.Cluster.Members, p.member(n)) {
 			// A listed member gets the file that it had, because founding members must agree on the list.
 			members, join = cfg.Cluster.Members, cfg.Cluster.Join
@@ -210,9 +212,10 @@ func (p *ClusterSpec) AddNodes(cfg *node.Config) (required RequiredConfig, err e
 			return RequiredConfig{}, err
 		}
 	}
-	if grows && len(cfg.Cluster.Members) > 0 && hasRun(cfg) {
+	if grows && len(cfg.Cluster.Members) > 0 {
 		required.Note = p.recordPeers(cfg)
 	}
+	required.FoundTogether = !joins(cfg)
 	if !hasRun(cfg) {
 		// The node has yet to found its cluster, and then records its peers itself.
 		err = own.mkdir(filepath.Join(p.Dir, node.PeersDir))
@@ -234,9 +237,9 @@ func (p *ClusterSpec) needsMemberAddress(cfg *node.Config) bool {
 // prepareExistingNode provides a certificate for an existing node that other nodes could not reach
 // so far. It returns the settings to add to the node's config file.
 func (p *ClusterSpec) prepareExistingNode(own fileOwner, authority string, cfg node.Config) (RequiredConfig, error) {
-	section := p.clusterSection([]node.Member{p.member(p.Self)}, p.Self)
-	if hasRun(&cfg) {
-		section = p.clusterSection(p.membersAfterAdding(&cfg), p.Self) + "  " + joinSetting + "\n"
+	section := p.clusterSection(p.membersAfterAdding(&cfg), p.Self)
+	if joins(&cfg) {
+		section += "  " + joinSetting + "\n"
 	}
 	cfg.API = p.APIAddress(p.Self)
 	if err := pki.Provide(authority, p.Cluster, pki.Holder{Dir: p.tlsDir(), Role: auth.Member, Name: cfg.Node, Hosts: cfg.Hosts()}); err != nil {

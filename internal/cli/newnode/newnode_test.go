@@ -175,8 +175,8 @@ func TestAddNodes(t *testing.T) {
 				}
 			}
 			joining, err := node.ReadConfig(filepath.Join(p.Dir, "n2", FileName))
-			if err != nil || !joining.Cluster.Join || len(joining.Cluster.Members) != 2 || joining.BGP.ASN != 65001 {
-				t.Errorf("config of n2 = %+v, %v; want join set, both members and AS 65001", joining, err)
+			if err != nil || joining.Cluster.Join || len(joining.Cluster.Members) != 2 || joining.BGP.ASN != 65001 {
+				t.Errorf("config of n2 = %+v, %v; want no join, because n1 never ran, both members and AS 65001", joining, err)
 			}
 		})
 	}
