@@ -305,7 +305,7 @@ func (w *wiring) buildComponents() ([]component, error) {
 	past := newHistory(cfg, incidents, w.controller, log)
 	prober := w.newProber()
 	scheduler := w.newIncidentScheduler(incidents, past, store, detectors, prober)
-	settings := &peerSettings{w: w, digests: cfg.sharedDigests(w.n.secrets)}
+	settings := &peerSettings{w: w, digests: cfg.sharedDigests(w.n.secrets), local: newLocalReceivers(&w.n.cfg)}
 	server, err := api.New(api.Config{
 		Cluster: cfg.Cluster.Name, Version: w.n.deps.Version, ASN: cfg.BGP.ASN, RouterID: cfg.BGP.RouterID, Limits: cfg.Limits,
 		BGPAddress: cfg.BGP.LocalAddress, BGPIPv6: cfg.BGP.LocalIPv6, RTBHAddress: cfg.BGP.RTBHAddress, RTBHIPv6: cfg.BGP.RTBHIPv6,

@@ -31,6 +31,7 @@ type peerSettings struct {
 	w       *wiring
 	digests map[string]string
 	router  *notify.Router // set before the API serves
+	local   *localReceivers
 
 	mu sync.Mutex // guards the fields below
 	// others holds the last answer of each member. It is replaced, never modified.
@@ -42,7 +43,8 @@ type peerSettings struct {
 // Own returns this node's settings.
 func (p *peerSettings) Own() *pb.GetSettingsResponse {
 	return &pb.GetSettingsResponse{
-		Digests: p.digests, Receivers: p.router.Receivers(), MailSeverity: p.w.n.cfg.Alerts.MailSeverity, MailDomain: p.w.mailConfig().Domain(),
+		Digests: p.digests, Receivers: p.local.addProblems(p.router.Receivers()),
+		MailSeverity: p.w.n.cfg.Alerts.MailSeverity, MailDomain: p.w.mailConfig().Domain(),
 	}
 }
 
@@ -101,6 +103,9 @@ func (p *peerSettings) run(ctx context.Context) error {
 	return runPeriodically(ctx, settingsInterval, func() {
 		if st := p.w.controller.Status(); !st.Joining && st.Removed == "" {
 			p.fetch(ctx)
+			if len(p.Settings()) > 0 {
+				p.local.checkIfDue(ctx)
+			}
 			p.noteDifferences()
 		}
 	})

@@ -110,8 +110,10 @@ func TestLeaderAlertsThroughNodeThatCan(t *testing.T) {
 				time.Sleep(30 * time.Second)
 				synctest.Wait()
 				slices.Sort(got)
+				// Alerts are repeated over HTTP, but an email must be sent only once.
+				got = slices.CompactFunc(got, func(a, b string) bool { return a == b && !strings.Contains(a, "@") })
 				want := []string{tt.by + " 127.0.0.1:9093 Bearer token", tt.by + " chat.example.net", tt.by + " soc@example.net"}
-				if diff := cmp.Diff(want, slices.Compact(got)); diff != "" {
+				if diff := cmp.Diff(want, got); diff != "" {
 					t.Errorf("deliveries (-want +got):\n%s", diff)
 				}
 				all := peers.Settings()
