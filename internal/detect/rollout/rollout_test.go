@@ -100,6 +100,9 @@ func TestNoCustomerIsLiveWithoutPolicy(t *testing.T) {
 	if diff := cmp.Diff([]string{"no_policy", "0 of 3 live"}, got); diff != "" {
 		t.Errorf("warnings and number of live customers (-want +got):\n%s", diff)
 	}
+	if summary.GetObserve() {
+		t.Error("Observe = true, want false, because the first policy takes every customer live")
+	}
 }
 
 // TestApplyWarnsOfDetectionModeChanges checks that ApplyWarnings warns if an applied document

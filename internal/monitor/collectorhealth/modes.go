@@ -52,6 +52,8 @@ func LiveCustomersText(s *pb.DetectionSummary) string {
 type effectiveModes struct {
 	live     map[inventory.CustomerID]bool
 	warnings []*pb.Advice
+	// lacksPolicy is true if some customers would be live as soon as there is a policy.
+	lacksPolicy bool
 }
 
 // computeModes determines which customers are live, which means that their attacks are mitigated
@@ -78,6 +80,7 @@ func (j *evaluation) computeModes() effectiveModes {
 	m.warnings = slices.Concat(m.warnings, j.modeMismatchAdvice(collectors), UnusedSettingsAdvice(documents, slices.Compact(detectors)))
 	if len(m.live) > 0 && !j.state.HasPolicies() {
 		clear(m.live)
+		m.lacksPolicy = true
 		const text = "There is no policy, so no attack gets a rule. Each attack shows what the defaults would do. Apply the output of tidegate policy defaults."
 		m.warnings = append(m.warnings, &pb.Advice{Kind: "no_policy", Text: text})
 	}

@@ -49,7 +49,7 @@ func (j *evaluation) summary(m effectiveModes) *pb.DetectionSummary {
 	if j.state != nil && j.state.CustomerCount() > 0 && len(j.collectors) > 0 {
 		out.Customers = uint32(j.state.CustomerCount())
 		out.CustomersLive = uint32(len(m.live))
-		out.Observe = len(m.live) == 0
+		out.Observe = len(m.live) == 0 && !m.lacksPolicy
 	}
 	switch {
 	case len(j.collectors) == 0:
