@@ -219,8 +219,7 @@ func (s *memberService) ShareTraffic(stream grpc.ClientStreamingServer[pb.ShareT
 	if err != nil {
 		return err
 	}
-	leaderAhead := s.deps.Members.ClockOffset(from.Name)
-	var update incident.Update
+	update := incident.Update{LeaderAhead: s.deps.Members.ClockOffset(from.Name)}
 	for {
 		req, err := stream.Recv()
 		if errors.Is(err, io.EOF) {
@@ -234,7 +233,7 @@ func (s *memberService) ShareTraffic(stream grpc.ClientStreamingServer[pb.ShareT
 			v.Add("at", "it is missing", "specify the time of the update")
 			return v.Err()
 		}
-		replication.ShiftTimes(req, -leaderAhead)
+		replication.ShiftTimes(req, -update.LeaderAhead)
 		if err := replication.Decode(&update, req); err != nil {
 			return err
 		}

@@ -220,8 +220,9 @@ func providerHasRulesOrBlackholes(c *pb.CongestedCircuit) bool {
 func (t *tickPass) updateCircuit(r *incidentRecord, reading *CircuitReading) {
 	in := r.overview
 	before := in.GetCircuit()
+	r.markActive(t.now)
 	if !isCircuitIncidentOngoing(in) {
-		r.logEvent(&pb.IncidentEvent{At: timestamppb.New(t.now), What: "resumed", Text: "the incident resumed"})
+		r.logEvent(&pb.IncidentEvent{At: timestamppb.New(r.recordedUntil()), What: "resumed", Text: "the incident resumed"})
 		r.needsPromptSave = true
 	}
 	c := &pb.CongestedCircuit{
@@ -231,7 +232,6 @@ func (t *tickPass) updateCircuit(r *incidentRecord, reading *CircuitReading) {
 	}
 	in.Circuit = c
 	in.Ended = nil
-	r.lastActive = t.now
 	r.restored = false
 	r.dirty = true
 	fullFor := in.GetHarmedFor().AsDuration()
@@ -406,8 +406,8 @@ func (r *incidentRecord) endCircuitIncident(now time.Time, detail string) {
 	c := in.GetCircuit()
 	in.Circuit = &pb.CongestedCircuit{CapacityBitsPerSecond: c.GetCapacityBitsPerSecond(), FullPeriods: c.GetFullPeriods(), FloodedAt: c.GetFloodedAt()}
 	in.PagedFor = noNeed
-	r.lastActive = now
-	setEnded(in, now)
+	r.markActive(now)
+	setEnded(in, r.recordedUntil())
 	r.logEvent(&pb.IncidentEvent{At: in.GetEnded(), What: "ended", Text: "the incident ended", Detail: detail})
 	r.needsPromptSave = true
 }

@@ -36,6 +36,39 @@ func (store *Store) localTime(logged time.Time) time.Time {
 	return logged.Add(-store.logLead())
 }
 
+// An incident's times never run backwards, because the merge of two copies prefers the one with the
+// later end. If the wall clock is set back, or a new leader's clock is behind, the incident continues on
+// the clock on which it began.
+
+// recordedUntil returns the incident's last activity on the clock of its recorded times.
+func (r *incidentRecord) recordedUntil() time.Time { return r.lastActive.Round(0).Add(r.clockAhead) }
+
+// markActive records that the incident is ongoing.
+func (r *incidentRecord) markActive(now time.Time) {
+	until := r.recordedUntil()
+	r.clockAhead = 0
+	if until.Sub(now) > skew.Tolerance {
+		r.clockAhead = until.Sub(now) + max(now.Sub(r.lastActive), 0)
+	}
+	r.lastActive = now
+}
+
+// catchUpWith moves the clock of an ongoing incident forward if another copy has reached the time t.
+func (r *incidentRecord) catchUpWith(t time.Time) {
+	if behind := t.Sub(r.recordedUntil()); behind > skew.Tolerance && r.overview.GetEnded() == nil {
+		r.clockAhead += behind
+	}
+}
+
+// recordedTime converts a time up to the incident's last activity to the clock of its recorded times.
+func (r *incidentRecord) recordedTime(local time.Time) time.Time {
+	t := local.Round(0).Add(r.clockAhead)
+	if r.clockAhead != 0 && t.After(r.recordedUntil()) {
+		return r.recordedUntil() // The time was read before the clock was set back.
+	}
+	return t
+}
+
 // followClockStep moves the times that decide about a circuit's page by a step of the wall clock, so
 // that they keep their age. If they still lie in the future, as after a leader whose clock was ahead,
 // it moves them back until the latest is now. It reports whether it has changed the incident.

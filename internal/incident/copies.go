@@ -92,6 +92,12 @@ func (store *Store) storeCopies(update Update) {
 	for _, in := range copies {
 		r := newIncidentRecord(proto.CloneOf(in))
 		r.setLastActive(update.At)
+		if in.GetEnded() == nil {
+			r.clockAhead = update.LeaderAhead
+		}
+		if n := len(r.timeline); n > 0 {
+			r.catchUpWith(r.timeline[n-1].GetAt().AsTime())
+		}
 		r.copied = true
 		all.replaceWithCopy(r)
 	}
@@ -113,6 +119,7 @@ func (all *incidentSet) replaceWithCopy(r *incidentRecord) {
 	if k, own := all.findSame(in); own != nil {
 		// A mark that was set through this node may be newer than the update.
 		in.Mark = laterMark(in.GetMark(), own.overview.GetMark())
+		r.catchUpWith(own.recordedUntil())
 		if own.dirty || own.needsPromptSave {
 			all.queueForSaving(own)
 		}
@@ -197,7 +204,7 @@ func (all *incidentSet) takeOver() {
 func (r *incidentRecord) lastNeedEventTime() time.Time {
 	for _, e := range slices.Backward(r.timeline) {
 		if e.GetWhat() == "need" {
-			return e.GetAt().AsTime()
+			return e.GetAt().AsTime().Add(-r.clockAhead)
 		}
 	}
 	return time.Time{}

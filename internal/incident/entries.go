@@ -21,7 +21,7 @@ func NewHistoryEntry(in *pb.Incident) *pb.HistoryEntry {
 // incident's last activity, because after a crash nothing later would be known.
 func (r *incidentRecord) toStoredIncident() *pb.Incident {
 	out := r.copyWithSources()
-	setEnded(out, r.lastActive)
+	setEnded(out, r.recordedUntil())
 	for _, a := range out.GetAttacks() {
 		a.Ended = cmp.Or(a.GetEnded(), out.GetEnded())
 	}
@@ -156,16 +156,17 @@ func (all *incidentSet) findSame(in *pb.Incident) (incidentKey, *incidentRecord)
 // isSupersededBy reports whether a saved incident is a later state than r, which nobody is updating.
 // writes is true on the leader.
 func (r *incidentRecord) isSupersededBy(in *pb.Incident, writes bool) bool {
-	lead := in.GetEnded().AsTime().Sub(r.lastActive)
+	lead := in.GetEnded().AsTime().Sub(r.recordedUntil())
 	return (r.restored && lead > 0) || (!writes && lead > staleUpdateAge)
 }
 
 // mergeFrom adds what a saved copy of the incident has and r lacks, such as the last events of a
 // leader that has failed. writes is true on the leader.
 func (r *incidentRecord) mergeFrom(in *pb.Incident, writes bool) {
-	hasEnded := !writes && hasLoggedEnd(in) && !in.GetEnded().AsTime().Before(r.lastActive)
+	hasEnded := !writes && hasLoggedEnd(in) && !in.GetEnded().AsTime().Before(r.recordedUntil())
 	if !r.restored && !hasEnded && !r.isSupersededBy(in, writes) {
 		r.setRecordedFields(mergeLiveIncident(r.copyWithSources(), in))
+		r.catchUpWith(in.GetEnded().AsTime())
 		return
 	}
 	next := newIncidentRecord(mergeIncidents(r.toStoredIncident(), in))
@@ -194,6 +195,9 @@ func (r *incidentRecord) setRecordedFields(in *pb.Incident) {
 	}
 	r.overview = next.overview
 	r.lastActive = next.lastActive
+	if in.GetEnded() != nil {
+		r.clockAhead = 0 // The last activity is now the recorded end.
+	}
 	r.timeline = next.timeline
 	r.chart = next.chart
 	r.peakStep = next.peakStep

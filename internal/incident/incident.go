@@ -98,6 +98,8 @@ type incidentRecord struct {
 	overview *pb.Incident // overview is the incident without the details that StripDetails removes.
 	// lastActive is the time of the last tick at which the incident was ongoing.
 	lastActive time.Time
+	// clockAhead is how far the clock of the recorded times is ahead of that of lastActive.
+	clockAhead time.Duration
 	timeline   []*pb.IncidentEvent
 	chart      series
 	series     map[string]*series

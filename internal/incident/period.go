@@ -24,7 +24,11 @@ func FirstReported(in *pb.Incident) time.Time {
 // TrafficEnd returns the time at which the traffic of an incident stopped, or nil if the incident is
 // ongoing.
 func TrafficEnd(in *pb.Incident) *timestamppb.Timestamp {
-	return trafficEnd(in.GetStatus(), in.GetQuietSince(), in.GetEnded())
+	end := trafficEnd(in.GetStatus(), in.GetQuietSince(), in.GetEnded())
+	if end == nil {
+		return nil
+	}
+	return laterTimestamp(end, in.GetBegan()) // The clock may have been set back since the start.
 }
 
 // AttackEnd returns the time at which the traffic of one attack stopped, or nil if the attack is

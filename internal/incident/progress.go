@@ -27,12 +27,12 @@ const probeLossSeries = "probe_loss"
 func (t *tickPass) updateIncident(r *incidentRecord, a *incidentActivity) {
 	in := r.overview
 	a.elapsed = t.bridgeLeaderChange(r, a)
+	r.markActive(t.now)
 	if in.GetEnded() != nil && !r.interrupted {
-		r.logEvent(&pb.IncidentEvent{At: timestamppb.New(t.now), What: "resumed", Text: "the incident resumed"})
+		r.logEvent(&pb.IncidentEvent{At: timestamppb.New(r.recordedUntil()), What: "resumed", Text: "the incident resumed"})
 		r.activeSince = t.now
 	}
 	in.Ended = nil
-	r.lastActive = t.now
 	r.restored = false
 	r.interrupted = false
 	r.copied = false
@@ -213,7 +213,7 @@ func (t *tickPass) updateOperatorNeededReason(r *incidentRecord, v StatusWithRea
 		return
 	}
 	in.Need = need
-	event := &pb.IncidentEvent{At: timestamppb.New(t.now), What: "relief", Text: "it no longer needs a person"}
+	event := &pb.IncidentEvent{At: timestamppb.New(r.recordedUntil()), What: "relief", Text: "it no longer needs a person"}
 	if need != pb.IncidentNeed_INCIDENT_NEED_UNSPECIFIED {
 		event.What = "need"
 		event.Text = "it needs a person (" + StatusText(string(v.Reason)) + ")"
@@ -326,7 +326,7 @@ func (r *incidentRecord) markEnded() {
 	if r.overview.GetEnded() != nil {
 		return
 	}
-	setEnded(r.overview, r.lastActive)
+	setEnded(r.overview, r.recordedUntil())
 	r.inheritedPage = noNeed
 	r.copied = false
 	r.endAttacks(nil)

@@ -167,9 +167,9 @@ func (r *incidentRecord) updateAttack(s *policy.State, a *attackRecord, row *Mer
 	}
 	switch {
 	case previous == nil:
-		r.logEvent(newAttackEvent(listed, row.First))
+		r.logEvent(newAttackEvent(listed, r.recordedTime(row.First)))
 	case previous.GetVector() != listed.GetVector() || !space.Covered(targets, a.targets):
-		r.logEvent(newAttackEvent(listed, now))
+		r.logEvent(newAttackEvent(listed, r.recordedTime(now)))
 	}
 	if previous != nil && !slices.Equal(a.targets, targets) && !allOwnedBy(s, row.Customer, a.targets) {
 		// The samples so far may include other customers' traffic, so they are discarded. The
@@ -210,7 +210,7 @@ func (r *incidentRecord) updateAttack(s *policy.State, a *attackRecord, row *Mer
 func (r *incidentRecord) endAttacks(current map[*attackRecord]bool) {
 	for _, a := range r.attacks {
 		if !current[a] && a.summary.GetEnded() == nil {
-			a.summary.Ended = timestamppb.New(a.lastSeen)
+			a.summary.Ended = timestamppb.New(r.recordedTime(a.lastSeen))
 		}
 	}
 }

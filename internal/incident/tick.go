@@ -118,7 +118,7 @@ func (t *tickPass) retireOldIncidents() {
 // hasActiveMitigation reports whether one of an incident's mitigations is announced and not expired.
 func (t *tickPass) hasActiveMitigation(r *incidentRecord) bool {
 	for id := range r.loggedChanges {
-		if m, ok := t.state.Mitigation(id); ok && m.Announced() && t.store.LogTime(t.now).Before(m.Expires) && !r.isReusedID(m) {
+		if m, ok := t.state.Mitigation(id); ok && m.Announced() && t.store.LogTime(t.now).Before(m.Expires) && !t.isReusedID(r, m) {
 			return true
 		}
 	}
@@ -382,7 +382,7 @@ func (t *tickPass) updateIncidents() (repaged map[string]Identity) {
 		if r.overview.GetStatus() != status {
 			r.share = shareNow
 		}
-		r.logMitigations(t.state)
+		t.logMitigations(r)
 	}
 	return repaged
 }

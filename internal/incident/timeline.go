@@ -11,7 +11,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/lib/format"
-	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/internal/lib/skew"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -88,46 +88,63 @@ func (r *incidentRecord) addMitigation(id record.MitigationID) {
 
 // logMitigations copies new events of the incident's mitigations into its timeline. The copy is
 // needed because the cluster state drops a mitigation long before the incident expires.
-func (r *incidentRecord) logMitigations(s *policy.State) {
+func (t *tickPass) logMitigations(r *incidentRecord) {
 	for _, id := range slices.Sorted(maps.Keys(r.loggedChanges)) {
-		m, ok := s.Mitigation(id)
+		m, ok := t.state.Mitigation(id)
 		if !ok {
 			continue
 		}
-		if !r.isReusedID(m) && m.Changed != r.loggedChanges[id] {
+		if !t.isReusedID(r, m) && m.Changed != r.loggedChanges[id] {
+			t.logMitigation(r, m)
 			r.loggedChanges[id] = m.Changed
-			r.logMitigation(m)
 		}
 	}
 }
 
 // isReusedID reports whether m only has the ID of one of the incident's mitigations, as can happen
 // after a backup was restored.
-func (r *incidentRecord) isReusedID(m *record.Mitigation) bool {
-	return string(m.Customer) != r.overview.GetCustomer() || r.restored && m.Created.After(r.lastActive)
+func (t *tickPass) isReusedID(r *incidentRecord, m *record.Mitigation) bool {
+	return string(m.Customer) != r.overview.GetCustomer() || r.restored && t.store.localTime(m.Created).After(r.lastActive)
 }
 
-func (r *incidentRecord) logMitigation(m *record.Mitigation) {
+// logMitigation adds the events of m that the timeline lacks.
+func (t *tickPass) logMitigation(r *incidentRecord, m *record.Mitigation) {
 	id := formatMitigationID(m.ID)
 	began := timestamppb.New(FirstReported(r.overview))
-	log := func(at time.Time, what, detail string) {
+	ahead := r.clockAhead - skew.Step(r.lastActive, t.now)
+	recorded := func(logged time.Time) time.Time { return t.store.localTime(logged).Add(ahead) }
+	// The converted time of an event depends on the node and its clock, so the events that are already
+	// in the timeline are recognized by counting their texts.
+	present := map[string]int{}
+	for _, e := range r.timeline {
+		if e.GetMitigation() == id {
+			present[e.GetText()]++
+		}
+	}
+	log := func(at time.Time, what, detail string, isNew bool) {
+		text := id + " " + what
+		if present[text]--; present[text] >= 0 && !isNew {
+			return
+		}
 		// No event may precede the incident's first report. A mitigation is created just before its
 		// report is recorded, and a long-running manual rule much earlier.
-		when := laterTimestamp(timestamppb.New(at), began)
-		r.logEvent(&pb.IncidentEvent{At: when, What: "mitigation", Text: id + " " + what, Mitigation: id, Detail: display.RoundRates(detail)})
+		when := laterTimestamp(timestamppb.New(recorded(at)), began)
+		r.logEvent(&pb.IncidentEvent{At: when, What: "mitigation", Text: text, Mitigation: id, Detail: display.RoundRates(detail)})
 	}
-	log(m.Created, createdEvent, m.Action.String()+": "+m.Reason.Text)
+	log(m.Created, createdEvent, m.Action.String()+": "+m.Reason.Text, false)
+	lastLogged := r.loggedChanges[m.ID]
 	for _, e := range m.History {
 		routine := e.What == record.EventMerged || e.What == record.EventCauseOver || e.What == record.EventHeld || e.What == record.EventTold
-		if !routine && !e.At.Before(began.AsTime()) {
-			log(e.At, string(e.What), e.Text)
+		if !routine && !recorded(e.At).Before(began.AsTime()) {
+			// The count would hide a new event if the history has dropped older ones of its kind.
+			log(e.At, string(e.What), e.Text, lastLogged != 0 && e.Index > lastLogged)
 		}
 	}
 	if m.Phase == record.Over {
-		log(m.EndedAt, fmt.Sprintf("ended (%s)", m.End), m.EndNote)
+		log(m.EndedAt, fmt.Sprintf("ended (%s)", m.End), m.EndNote, false)
 	}
 	if hasActiveRules(m) && r.overview.GetMitigated() == nil {
-		r.overview.Mitigated = laterTimestamp(timestamppb.New(cmp.Or(m.ApprovedAt, m.Created)), began)
+		r.overview.Mitigated = laterTimestamp(timestamppb.New(recorded(cmp.Or(m.ApprovedAt, m.Created))), began)
 	}
 }
 

@@ -14,6 +14,9 @@ type Update struct {
 	At time.Time
 	// From names the leader. The receiver sets it from the connection.
 	From string
+	// LeaderAhead is how far the leader's clock is ahead of the receiver's, which sets this field. The
+	// incidents in Circuits and Records are on the leader's clock, and all other times on the receiver's.
+	LeaderAhead time.Duration
 	// Full is true for a full update, in which Attacks is the complete set and Sums covers the step
 	// that has just ended. In a partial update, Attacks holds only the attacks that began since the
 	// last step.
