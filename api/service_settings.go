@@ -15,8 +15,8 @@ type SharedSettings interface {
 	Own() *pb.GetSettingsResponse
 	// Gaps describes how the settings of the members differ.
 	Gaps() []*pb.Advice
-	// Deliver sends the alerts of the node named from to one of this node's receivers.
-	Deliver(ctx context.Context, from string, req *pb.RelayAlertsRequest) error
+	// Deliver sends the alerts of another node to one of this node's receivers.
+	Deliver(ctx context.Context, req *pb.RelayAlertsRequest) error
 }
 
 // GetSettings describes this node's shared settings to another member.
@@ -32,11 +32,7 @@ func (s *memberService) RelayAlerts(ctx context.Context, req *pb.RelayAlertsRequ
 	if s.deps.Settings == nil {
 		return nil, status.Error(codes.FailedPrecondition, "the node has no receivers")
 	}
-	from, err := authenticatedCaller(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if err := s.deps.Settings.Deliver(ctx, from.Name, req); err != nil {
+	if err := s.deps.Settings.Deliver(ctx, req); err != nil {
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	}
 	return &pb.RelayAlertsResponse{}, nil

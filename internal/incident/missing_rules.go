@@ -73,17 +73,13 @@ func (store *Store) RoutersLackingRules(id record.MitigationID) (names []string)
 type RouterOutage struct {
 	Router string
 	Lasted time.Duration
-	// WithAll is true if the outage began together with that of all other routers, which continues.
-	WithAll bool
 }
 
 // RouterOutages returns the routers without a session, sorted by name.
 func (store *Store) RouterOutages() (out []RouterOutage) {
 	last := store.missingRules.Load()
 	for _, name := range slices.Sorted(maps.Keys(last.Lacking[NoSession])) {
-		since := last.Lacking[NoSession][name]
-		allSince, all := last.Lacking[AnyMitigation][name]
-		out = append(out, RouterOutage{Router: name, Lasted: last.at.Sub(since), WithAll: all && allSince.Sub(since) < Step/2})
+		out = append(out, RouterOutage{Router: name, Lasted: last.at.Sub(last.Lacking[NoSession][name])})
 	}
 	return out
 }

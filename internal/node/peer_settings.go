@@ -74,8 +74,8 @@ func (p *peerSettings) lastingGaps() []string {
 }
 
 // Deliver delivers alerts for another member.
-func (p *peerSettings) Deliver(ctx context.Context, from string, req *pb.RelayAlertsRequest) error {
-	return p.router.Relay(ctx, from, req)
+func (p *peerSettings) Deliver(ctx context.Context, req *pb.RelayAlertsRequest) error {
+	return p.router.Relay(ctx, req)
 }
 
 // Relay makes another member deliver alerts.

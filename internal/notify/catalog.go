@@ -32,7 +32,7 @@ func catalog() []catalogEntry {
 		{"TidegateMitigationSuspended", "page", "providers.md#a-scrubber-is-down-or-full", "A mitigation has lost its scrubber, and has no fallback."},
 		{"TidegateDiversionExpiring", "page", "providers.md#divert-a-prefix-to-a-scrubbing-centre", "A diversion expires soon."},
 		{"TidegateRouterWithoutSession", "page", "troubleshooting.md#a-router-does-not-receive-rules", "No router has a BGP session, or one of your own has had none for two minutes."},
-		{"TidegateRouterDown", "warning", "troubleshooting.md#a-router-does-not-receive-rules", "One router among several has no BGP session with any node."},
+		{"TidegateRouterDown", "warning", "troubleshooting.md#a-router-does-not-receive-rules", "A router has no BGP session with any node."},
 		{"TidegateDetectionLost", "page", "troubleshooting.md#detection-is-lost", "New attacks may go undetected."},
 		{"TidegateDetectionDegraded", "warning", "troubleshooting.md#detection-is-lost", "Detection has a fault, but still works."},
 		{"TidegateDetectorQuarantined", "page or warning", "troubleshooting.md#a-detector-is-quarantined", "A detector is quarantined. The alert pages unless another detector provides coverage."},

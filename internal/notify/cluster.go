@@ -61,8 +61,8 @@ func (n *Notifier) clockAlerts() []Alert {
 }
 
 // routerAlerts returns the alerts about routers without a BGP session, whether or not there is an
-// attack. The loss of all routers pages as soon as they have failed to reconnect. The loss of one
-// warns, and pages if it lasts and attacks can enter there unfiltered.
+// attack. Each lost router warns. The loss of all routers pages as soon as they have failed to
+// reconnect, and the loss of one if it lasts and attacks can enter there unfiltered.
 func routerAlerts(s *policy.State, store *incident.Store) (out []Alert) {
 	const advice = "See the cause and the required configuration: tidegate peers"
 	page := func(router, summary string) {
@@ -78,10 +78,8 @@ func routerAlerts(s *policy.State, store *incident.Store) (out []Alert) {
 		if !exists || o.Lasted < routerDownAfter {
 			continue
 		}
-		if !o.WithAll {
-			summary := "Router " + o.Router + " has no BGP session, so it gets no rules."
-			out = append(out, newAlert("TidegateRouterDown", severityWarning, "routers", summary, advice).withLabel("router", o.Router))
-		}
+		summary := "Router " + o.Router + " has no BGP session, so it gets no rules."
+		out = append(out, newAlert("TidegateRouterDown", severityWarning, "routers", summary, advice).withLabel("router", o.Router))
 		filters := !router.Provider && router.Carries != wanted.Upstream
 		if filters && o.Lasted >= routerPageAfter && !paged[o.Router] {
 			page(o.Router, "Attacks that enter at "+o.Router+" cannot be mitigated: it has no BGP session.")

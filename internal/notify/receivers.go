@@ -92,7 +92,7 @@ func (n *Notifier) deliver(ctx context.Context, to *receiver, alerts []Alert) (e
 		if body, err = encodeAlerts(alerts, n.deps.Now(), offset); err != nil {
 			return err
 		}
-		if err = n.post(ctx, to, body); to.clock.Offset() == offset {
+		if err = n.post(context.WithValue(ctx, clockOffsetKey{}, offset), to, body); to.clock.Offset() == offset {
 			break
 		}
 	}

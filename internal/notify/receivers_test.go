@@ -143,26 +143,33 @@ func TestLostNodeAndDifferentClockAlert(t *testing.T) {
 	evaluate("after the node's removal", Heartbeat)
 }
 
-// TestLosingOneRouterWarnsAndThenPages checks the alerts about a router without a session while
-// another has one.
-func TestLosingOneRouterWarnsAndThenPages(t *testing.T) {
+// TestLosingRoutersWarnsAndThenPages checks the alerts about a router without a session, while another
+// has one and while none has.
+func TestLosingRoutersWarnsAndThenPages(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t)
-	for _, row := range []struct {
-		after time.Duration
-		want  []string
-	}{
-		{0, nil},
-		{incident.Step, []string{"TidegateRouterDown warning"}},
-		{2 * time.Minute, []string{"TidegateRouterDown warning", "TidegateRouterWithoutSession page"}},
-	} {
-		w.store.SetMissingRules(incident.Lacking{incident.NoSession: {"edge1": {}}}, w.State().At().Add(row.after))
-		var got []string
-		for _, a := range routerAlerts(w.State(), w.store) {
-			got = append(got, a.Labels["alertname"]+" "+a.Labels["severity"])
-		}
-		if diff := cmp.Diff(row.want, got); diff != "" {
-			t.Errorf("after %v: alerts (-want +got):\n%s", row.after, diff)
+	for only, pageAfter := range map[bool]time.Duration{false: 2 * time.Minute, true: 30 * time.Second} {
+		w := newFixture(t)
+		for _, row := range []struct {
+			after time.Duration
+			want  []string
+		}{
+			{0, nil},
+			{incident.Step, []string{"TidegateRouterDown warning"}},
+			{pageAfter, []string{"TidegateRouterDown warning", "TidegateRouterWithoutSession page"}},
+		} {
+			lacking := incident.Lacking{incident.NoSession: {"edge1": {}}}
+			if only {
+				lacking.Add(incident.AnyMitigation, "edge1", time.Time{})
+			}
+			w.store.SetMissingRules(lacking, w.State().At().Add(row.after))
+			var got []string
+			for _, a := range routerAlerts(w.State(), w.store) {
+				got = append(got, a.Labels["alertname"]+" "+a.Labels["severity"])
+			}
+			slices.Sort(got)
+			if diff := cmp.Diff(row.want, got); diff != "" {
+				t.Errorf("after %v, only router = %t: alerts (-want +got):\n%s", row.after, only, diff)
+			}
 		}
 	}
 }

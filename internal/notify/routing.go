@@ -17,6 +17,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tidegate/tidegate/internal/lib/skew"
 	"github.com/tidegate/tidegate/internal/notify/mail"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -175,6 +176,16 @@ type routedTransport struct {
 	direct http.RoundTripper
 }
 
+// clockOffsetKey is the context key of the offset that a Notifier has added to the times in a request.
+type clockOffsetKey struct{}
+
+// relayedAlerts is the body of a request to relay alerts. It is complete in itself, because the
+// relaying node may not know the sender's clock, or its latest correction.
+type relayedAlerts[A any] struct {
+	Now    time.Time `json:"now"` // on the same clock as the times in Alerts
+	Alerts A         `json:"alerts"`
+}
+
 // RoundTrip implements http.RoundTripper. It returns the receiver's own response unless another node
 // has delivered the alerts.
 func (t routedTransport) RoundTrip(req *http.Request) (*http.Response, error) {
@@ -182,7 +193,12 @@ func (t routedTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if err = errors.Join(err, req.Body.Close()); err != nil {
 		return nil, err
 	}
-	relay := &pb.RelayAlertsRequest{Receiver: t.router.receiverAt(req.URL), Body: body}
+	offset, _ := req.Context().Value(clockOffsetKey{}).(time.Duration)
+	dated, err := json.Marshal(relayedAlerts[json.RawMessage]{Now: t.router.direct.deps.Now().Add(offset), Alerts: body})
+	if err != nil {
+		return nil, fmt.Errorf("cannot encode alerts: %w", err)
+	}
+	relay := &pb.RelayAlertsRequest{Receiver: t.router.receiverAt(req.URL), Body: dated}
 	var own *http.Response
 	var ownErr error
 	err = t.router.deliver(req.Context(), relay, func() error {
@@ -201,8 +217,8 @@ func (t routedTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	case own != nil:
 		_ = own.Body.Close() // The other node's success replaces this refusal.
 	}
-	// The other node converts the times to the receiver's clock. This date keeps the Notifier from
-	// doing so too.
+	// The other node converts the times to the receiver's clock. This date makes the Notifier drop its
+	// own estimate of that clock, which it can no longer check.
 	header := http.Header{"Date": {t.router.direct.deps.Now().UTC().Format(http.TimeFormat)}}
 	return &http.Response{StatusCode: http.StatusOK, Header: header, Body: http.NoBody}, nil
 }
@@ -256,15 +272,15 @@ func (r *Router) deliver(ctx context.Context, req *pb.RelayAlertsRequest, own fu
 	return cmp.Or(first, errors.New("no node has this receiver any more"))
 }
 
-// Relay delivers for the node named from. It never passes the request on, so no loop can arise.
-func (r *Router) Relay(ctx context.Context, from string, req *pb.RelayAlertsRequest) (err error) {
+// Relay delivers for another node. It never passes the request on, so no loop can arise.
+func (r *Router) Relay(ctx context.Context, req *pb.RelayAlertsRequest) (err error) {
 	id := req.GetReceiver()
 	if problem, has := r.unusable[id]; !has || problem != "" {
 		return errors.New(cmp.Or(problem, "the node does not have this receiver"))
 	}
 	if i := slices.IndexFunc(r.cfg.Receivers, func(to Receiver) bool { return to.id() == id }); i >= 0 {
 		var alerts []Alert
-		if alerts, err = r.decodeAlerts(from, req.GetBody()); err != nil {
+		if alerts, err = decodeAlerts(req.GetBody(), r.direct.deps.Now()); err != nil {
 			return err
 		}
 		err = r.direct.deliver(ctx, r.direct.receivers[i], alerts)
@@ -277,17 +293,18 @@ func (r *Router) Relay(ctx context.Context, from string, req *pb.RelayAlertsRequ
 }
 
 // decodeAlerts returns the alerts of another node, with their times on this node's clock.
-func (r *Router) decodeAlerts(from string, body []byte) (alerts []Alert, err error) {
-	if err := json.Unmarshal(body, &alerts); err != nil {
+func decodeAlerts(body []byte, now time.Time) ([]Alert, error) {
+	var relayed relayedAlerts[[]Alert]
+	if err := json.Unmarshal(body, &relayed); err != nil {
 		return nil, fmt.Errorf("cannot decode alerts: %w", err)
 	}
-	var ahead time.Duration
-	if r.deps.Members != nil {
-		ahead = r.deps.Members.ClockOffset(from)
-	}
+	// The request may have been under way for as long as the sender waits.
+	var sender skew.Clock
+	sender.Observe(relayed.Now, now.Add(-postTimeout), now)
+	alerts := relayed.Alerts
 	for i := range alerts {
-		alerts[i].StartsAt = alerts[i].StartsAt.Add(-ahead)
-		alerts[i].EndsAt = alerts[i].EndsAt.Add(-ahead)
+		alerts[i].StartsAt = alerts[i].StartsAt.Add(-sender.Offset())
+		alerts[i].EndsAt = alerts[i].EndsAt.Add(-sender.Offset())
 	}
 	return alerts, nil
 }

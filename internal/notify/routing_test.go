@@ -17,6 +17,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/notify/mail"
 	"github.com/tidegate/tidegate/internal/testing/faketime"
+	"github.com/tidegate/tidegate/internal/testing/wallclock"
 	"github.com/tidegate/tidegate/policy/decide"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -32,7 +33,7 @@ func (p onePeer) Settings() map[string]*pb.GetSettingsResponse {
 }
 
 func (p onePeer) Relay(ctx context.Context, _ string, req *pb.RelayAlertsRequest) error {
-	return p.other.Relay(ctx, "n1", req)
+	return p.other.Relay(ctx, req)
 }
 
 type transportFunc func(*http.Request) (*http.Response, error)
@@ -125,6 +126,54 @@ func TestLeaderAlertsThroughNodeThatCan(t *testing.T) {
 					t.Errorf("SettingsGaps() = %v, want advice of kind %q about n1", gaps, tt.gap)
 				}
 			})
+		})
+	}
+}
+
+// TestRelayedAlertsAreValidOnReceiversClock checks that every version of an alert that the leader sends
+// through another node is valid, whichever of the two has a wrong clock. The leader has reached the
+// receiver itself before, and the other node knows nothing of the leader's clock.
+func TestRelayedAlertsAreValidOnReceiversClock(t *testing.T) {
+	t.Parallel()
+	for name, off := range map[string]map[string]time.Duration{
+		"slow leader": {"n1": -time.Hour}, "fast leader": {"n1": time.Hour}, "slow relay": {"n2": -time.Hour},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newFixture(t)
+			p := &pager{alerts: map[string]Alert{}}
+			newRouter := func(node string, post transportFunc, peers Peers) *Router {
+				return NewRouter(Config{Cluster: "lab", Node: node, Receivers: []Receiver{Alertmanager("http://pager", "")}}, Deps{
+					Cluster: w.Node(node), Unready: func() []string { return nil }, Traffic: w.store, Logger: slog.New(slog.DiscardHandler),
+					Client: &http.Client{Transport: post}, Now: func() time.Time { return wallclock.Shift(time.Now(), off[node]) },
+				}, peers, nil)
+			}
+			relay := newRouter("n2", func(req *http.Request) (*http.Response, error) {
+				resp, err := p.RoundTrip(req)
+				// The relay itself learns the receiver's clock only from the first response.
+				if left := time.Until(p.alerts[Heartbeat].EndsAt); off["n2"] == 0 && (left <= 0 || left > alertTTL) {
+					t.Errorf("a relayed heartbeat ends in %v, want about %v", left, heartbeatTTL)
+				}
+				return resp, err
+			}, onePeer{})
+			cutOff := false
+			n := newRouter("n1", func(req *http.Request) (*http.Response, error) {
+				if cutOff {
+					return nil, errors.New("connection refused")
+				}
+				return p.RoundTrip(req)
+			}, onePeer{relay}).Notifier()
+			n.evaluateAndSend(t.Context(), n.deps.Now())
+			cutOff = true
+			w.write(&decide.FreezeRequest{})
+			for range 2 { // The alert about the receiver's clock ends with the second evaluation.
+				n.evaluateAndSend(t.Context(), n.deps.Now())
+			}
+			p.wantFiring(t, "through the relay", Heartbeat, "TidegatePoliciesStopped")
+			off["n1"] = 0
+			w.write(&decide.UnfreezeRequest{})
+			n.evaluateAndSend(t.Context(), n.deps.Now())
+			p.wantFiring(t, "after the leader's clock is corrected", Heartbeat)
 		})
 	}
 }
