@@ -54,7 +54,7 @@ func (c *Collector) Serve(ctx context.Context, l net.Listener, cluster string, k
 }
 
 // ServeTunnels is like Serve for the connections that the collector has opened to the nodes. Each
-// carries HTTP/2, and stays open while it is idle.
+// carries HTTP/2, and stays open while it is idle. The nodes accept none without TLS.
 func (c *Collector) ServeTunnels(ctx context.Context, l net.Listener, cluster string, keys *auth.Keys) error {
 	s := c.newServer(cluster)
 	s.IdleTimeout = -1
@@ -65,7 +65,6 @@ func (c *Collector) ServeTunnels(ctx context.Context, l net.Listener, cluster st
 func onlyHTTP2() *http.Protocols {
 	p := &http.Protocols{}
 	p.SetHTTP2(true)
-	p.SetUnencryptedHTTP2(true)
 	return p
 }
 

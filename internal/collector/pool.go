@@ -12,7 +12,6 @@ import (
 	"net/netip"
 	"net/url"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -48,9 +47,9 @@ type PoolConfig struct {
 	// Trusts reports whether the collector with the given Config.ID may answer through a connection
 	// that it has opened itself. If it is nil, none may.
 	Trusts func(id string) bool
-	// Assess reports whether a collector has a fault, so that others are preferred. It returns an
-	// error if the collector's answers would omit the traffic of some routers. It may be nil.
-	Assess func(id string) (impaired bool, err error)
+	// Assess compares a collector with others. It reports whether the collector has a fault, and which
+	// of the others' routers it lacks. It may be nil.
+	Assess func(id string, others []string) (impaired bool, lacks []string)
 }
 
 // Pool is the client of all collectors that a node can query: those in its config file, and those that
@@ -70,6 +69,9 @@ func NewPool(cfg PoolConfig) *Pool {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}
+	if cfg.Assess == nil {
+		cfg.Assess = func(string, []string) (bool, []string) { return false, nil }
+	}
 	p := &Pool{cfg: cfg, failed: map[*Store]time.Time{}}
 	for i, address := range cfg.URLs {
 		if slices.Index(cfg.URLs, address) == i {
@@ -82,34 +84,26 @@ func NewPool(cfg PoolConfig) *Pool {
 }
 
 // Attach adds the collector at the other end of conn to the pool until ctx is done. The caller must
-// have authenticated its ID. If tlsHost is not empty, the collector's query API uses TLS with a
-// certificate for that host.
-//
-// The pool never connects to an address that a collector names. If the config file has an https URL,
-// an attached collector must likewise prove that it has a member's certificate, which a mere detector
-// lacks.
+// have authenticated its ID. The collector's query API must use TLS with a member's certificate for
+// tlsHost, so that a mere detector cannot forge flows. The pool never connects to that host.
 func (p *Pool) Attach(ctx context.Context, id, tlsHost string, conn net.Conn) error {
+	if tlsHost == "" {
+		return errors.New("the node needs a member's certificate from a collector that its config file does not list: start the collector with --answer-tls")
+	}
 	transport := &http.Transport{
-		Protocols:   onlyHTTP2(),
-		HTTP2:       &http.HTTP2Config{SendPingTimeout: tunnelTimeout, PingTimeout: tunnelTimeout},
-		DialContext: func(context.Context, string, string) (net.Conn, error) { return conn, nil },
+		Protocols:       onlyHTTP2(),
+		HTTP2:           &http.HTTP2Config{SendPingTimeout: tunnelTimeout, PingTimeout: tunnelTimeout},
+		DialContext:     func(context.Context, string, string) (net.Conn, error) { return conn, nil },
+		TLSClientConfig: p.cfg.Keys(),
 	}
-	scheme := "http"
-	usesTLS := func(s *Store) bool { return strings.HasPrefix(strings.ToLower(s.url), "https:") }
-	if tlsHost != "" {
-		scheme = "https"
-		transport.TLSClientConfig = p.cfg.Keys()
-	} else if slices.ContainsFunc(p.configured, usesTLS) {
-		return errors.New("the node queries collectors only over TLS: start the collector with --answer-tls")
-	}
-	address := net.JoinHostPort(cmp.Or(tlsHost, "collector"), "7490") // Nothing dials this address.
+	address := net.JoinHostPort(tlsHost, "7490") // Nothing dials this address.
 	handshake, cancel := context.WithTimeout(ctx, tunnelTimeout)
 	defer cancel()
-	client, err := transport.NewClientConn(handshake, scheme, address)
+	client, err := transport.NewClientConn(handshake, "https", address)
 	if err != nil {
 		return fmt.Errorf("cannot connect to the collector's query API: %w", err)
 	}
-	store := &Store{url: scheme + "://" + address, client: newHTTPClient(client), now: p.cfg.Now, offeredBy: id}
+	store := &Store{url: "https://" + address, client: newHTTPClient(client), now: p.cfg.Now, offeredBy: id}
 	p.mu.Lock()
 	p.attached = append(p.attached, store)
 	p.mu.Unlock()
@@ -122,13 +116,17 @@ func (p *Pool) Attach(ctx context.Context, id, tlsHost string, conn net.Conn) er
 	return nil
 }
 
-// Learners returns the sources of baselines in a flow store, for callers that combine the baselines
-// of all collectors. See Stores.
+// Learners returns the sources of baselines that a flow store has now, for callers that combine the
+// baselines of all collectors.
 func Learners(store flow.Store) (learners []flow.Learner) {
-	for _, one := range Stores(store) {
-		if learner, ok := one.(flow.Learner); ok {
-			learners = append(learners, learner)
+	switch store := store.(type) {
+	case *Pool:
+		all, _ := store.candidates(true)
+		for _, one := range all {
+			learners = append(learners, one.store)
 		}
+	case flow.Learner:
+		learners = append(learners, store)
 	}
 	return learners
 }
@@ -173,26 +171,29 @@ type result[A any] struct {
 }
 
 // queryAny calls ask for the collectors in order of preference, and returns the first answer. It
-// turns to the next collector when one fails, is slow, or has no flows, as after its restart.
+// turns to the next collector when one fails, is slow, or has no flows, as after its restart. Being
+// slow is no reason to turn to one that lacks more routers.
 //
 // A query for whole hours goes only to the collectors in the config file, and waits for a slow one.
 // A collector keeps hourly counters only for the queries that it gets regularly.
 func queryAny[A any](ctx context.Context, p *Pool, hourly bool, ask func(context.Context, *Store) (A, error)) (A, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	queue, failure := p.candidates(!hourly)
+	queue, leftOut := p.candidates(!hourly)
 	results := make(chan result[A], len(queue))
 	var waiting []*Store
 	var unreachable, refusal error
+	lacks := 0 // of the collector that was asked last
 	for len(queue)+len(waiting) > 0 {
 		if len(queue) > 0 {
-			store := queue[0]
+			store := queue[0].store
+			lacks = queue[0].lacks
 			queue = queue[1:]
 			waiting = append(waiting, store)
 			go func() { results <- query(ctx, p, store, ask) }()
 		}
 		var slow <-chan time.Time
-		if len(queue) > 0 && !hourly {
+		if len(queue) > 0 && !hourly && queue[0].lacks <= lacks {
 			slow = time.After(hedgeDelay)
 		}
 		select {
@@ -207,7 +208,7 @@ func queryAny[A any](ctx context.Context, p *Pool, hourly bool, ask func(context
 				unreachable = cmp.Or(unreachable, r.err)
 			default:
 				refusal = cmp.Or(refusal, r.err)
-				queue = slices.DeleteFunc(queue, p.failedRecently)
+				queue = slices.DeleteFunc(queue, func(c candidate) bool { return p.failedRecently(c.store) })
 			}
 			waiting = slices.Delete(waiting, position, position+1)
 			if ctx.Err() != nil || errors.Is(r.err, flow.ErrTooLarge) {
@@ -216,19 +217,15 @@ func queryAny[A any](ctx context.Context, p *Pool, hourly bool, ask func(context
 		}
 	}
 	var none A
-	return none, cmp.Or(refusal, unreachable, failure)
+	if refusal == nil && leftOut != nil {
+		return none, fmt.Errorf("%w; %w", unreachable, leftOut)
+	}
+	return none, cmp.Or(refusal, unreachable)
 }
 
 // query asks one collector, and records whether it is unreachable.
 func query[A any](ctx context.Context, p *Pool, store *Store, ask func(context.Context, *Store) (A, error)) result[A] {
-	known := store.id()
 	answer, err := ask(ctx, store)
-	if store.id() != known {
-		// The response has revealed which collector is behind the URL.
-		if _, incomplete := p.assess(store); incomplete != nil {
-			err = incomplete
-		}
-	}
 	if isUnreachable(err) && !errors.Is(err, context.Canceled) {
 		p.recordFailure(store)
 	}
@@ -255,44 +252,6 @@ func (p *Pool) failedRecently(store *Store) bool {
 	return time.Since(p.failed[store]) < failureBackoff
 }
 
-func (p *Pool) assess(store *Store) (impaired bool, err error) {
-	if p.cfg.Assess == nil {
-		return false, nil
-	}
-	return p.cfg.Assess(store.id())
-}
-
-// candidates returns the collectors that may answer a query, in order of preference: first the sound
-// ones, then the impaired ones, and last those that recently failed. The error explains why a
-// collector was left out.
-func (p *Pool) candidates(withAttached bool) (stores []*Store, leftOut error) {
-	var attached []*Store
-	if withAttached && p.cfg.Trusts != nil {
-		p.mu.Lock()
-		attached = slices.Clone(p.attached)
-		p.mu.Unlock()
-		attached = slices.DeleteFunc(attached, func(s *Store) bool {
-			// A collector that works at its URL need not be asked twice.
-			duplicate := slices.ContainsFunc(p.configured, func(c *Store) bool { return c.id() == s.id() && !p.failedRecently(c) })
-			return duplicate || !p.cfg.Trusts(s.id())
-		})
-	}
-	var impaired, failed []*Store
-	for _, store := range slices.Concat(p.configured, attached) {
-		switch hasFault, err := p.assess(store); {
-		case err != nil:
-			leftOut = cmp.Or(leftOut, err)
-		case p.failedRecently(store):
-			failed = append(failed, store)
-		case hasFault:
-			impaired = append(impaired, store)
-		default:
-			stores = append(stores, store)
-		}
-	}
-	return slices.Concat(stores, impaired, failed), leftOut
-}
-
 // baselineTimeout returns how long to wait for a collector's baseline.
 func (p *Pool) baselineTimeout(store *Store) time.Duration {
 	if p.failedRecently(store) {
@@ -301,25 +260,26 @@ func (p *Pool) baselineTimeout(store *Store) time.Duration {
 	return learnedTimeout
 }
 
-// Learned implements flow.Learner. It queries all collectors concurrently, so that an unreachable
-// one does not delay the others. If the collectors responsible for the targets are unreachable,
-// Learned returns flow.ErrNoFlows, so that the caller derives the baseline from the stored flows
-// instead.
+// Learned implements flow.Learner. It returns the baseline of the most preferred collector that has
+// one. It queries all collectors concurrently, so that their timeouts do not add up. If the collectors
+// responsible for the targets are unreachable, Learned returns flow.ErrNoFlows, so that the caller
+// derives the baseline from the stored flows instead.
 func (p *Pool) Learned(ctx context.Context, targets []netip.Prefix) (*flow.Samples, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stores, _ := p.candidates(true) // The query for stored flows will report why one was left out.
-	results := make(chan result[*flow.Samples], len(stores))
-	for _, store := range stores {
+	all, _ := p.candidates(true) // The query for stored flows will report why one was left out.
+	results := make([]chan result[*flow.Samples], len(all))
+	for i, one := range all {
+		results[i] = make(chan result[*flow.Samples], 1)
 		go func() {
-			limited, cancel := context.WithTimeout(ctx, p.baselineTimeout(store))
+			limited, cancel := context.WithTimeout(ctx, p.baselineTimeout(one.store))
 			defer cancel()
-			results <- query(limited, p, store, func(ctx context.Context, s *Store) (*flow.Samples, error) { return s.Learned(ctx, targets) })
+			results[i] <- query(limited, p, one.store, func(ctx context.Context, s *Store) (*flow.Samples, error) { return s.Learned(ctx, targets) })
 		}()
 	}
 	failure := flow.ErrNoFlows
-	for range stores {
-		r := <-results
+	for _, next := range results {
+		r := <-next
 		if r.err == nil {
 			return r.answer, nil
 		}

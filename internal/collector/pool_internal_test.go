@@ -2,12 +2,12 @@ package collector
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -50,7 +50,7 @@ func attach(t *testing.T, p *Pool, b *testCollector, keys *auth.Keys) error {
 		case <-time.After(time.Millisecond):
 		}
 		p.mu.Lock()
-		attached := len(p.attached) > 0
+		attached := slices.Contains(idsOf(p.attached), b.cfg.ID)
 		p.mu.Unlock()
 		if attached {
 			return nil
@@ -84,9 +84,10 @@ func TestPoolQueriesOnlyAuthenticatedCollectors(t *testing.T) {
 		keys             *auth.Keys
 		trusted, answers bool
 	}{
-		{"plain", "http", nil, true, true},
+		{"no certificate, and an http URL", "http", nil, true, false},
+		{"a member's certificate, and an http URL", "http", memberKeys(t, authority, "n2"), true, true},
 		{"a member's certificate", "https", memberKeys(t, authority, "n2"), true, true},
-		{"an untrusted detector", "http", nil, false, false},
+		{"an untrusted detector", "https", memberKeys(t, authority, "n2"), false, false},
 		{"no certificate", "https", nil, true, false},
 		{"a certificate of another authority", "https", memberKeys(t, t.TempDir(), "n2"), true, false},
 	} {
@@ -102,45 +103,124 @@ func TestPoolQueriesOnlyAuthenticatedCollectors(t *testing.T) {
 	}
 }
 
-// TestPoolTurnsToNextCollector checks that one query succeeds although the preferred collector hangs,
-// has just restarted or lacks a router, and fails if no collector has all routers.
+// TestPoolTurnsToNextCollector checks that one query succeeds although the preferred collector hangs
+// or has just restarted.
 func TestPoolTurnsToNextCollector(t *testing.T) {
 	good, q := collectorWithFlow(t, "flows/good", noon)
-	partial, _ := collectorWithFlow(t, "flows/partial", noon)
-	partial.sendV5(100, sim.Flow{Source: link, Destination: server, Packets: 1, Bytes: 100})
-	serve := func(h http.Handler) string {
-		s := httptest.NewServer(h)
-		t.Cleanup(s.Close)
-		return s.URL
-	}
-	divided := errors.New("it lacks a router")
-	assess := func(id string) (bool, error) {
-		if id == "flows/partial" {
-			return true, divided
-		}
-		return false, nil
-	}
-	q.To = q.To.Add(time.Second)
-	partial.advanceTo(q.To)
-	goodURL := serve(good.handler(""))
-	partialURL := serve(partial.handler(""))
-	for name, first := range map[string]string{
-		"hangs":          serve(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-t.Context().Done() })),
-		"has restarted":  serve(newTestCollector(t, t.TempDir(), good.clock).handler("")),
-		"lacks a router": partialURL,
+	goodURL := serveQueries(t, good.handler("")).URL
+	for name, first := range map[string]http.Handler{
+		"hangs":         http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-t.Context().Done() }),
+		"has restarted": newTestCollector(t, t.TempDir(), good.clock).handler(""),
 	} {
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-		got, err := NewPool(PoolConfig{URLs: []string{first, goodURL}, Assess: assess}).Sample(ctx, q)
+		got, err := NewPool(PoolConfig{URLs: []string{serveQueries(t, first).URL, goodURL}}).Sample(ctx, q)
 		cancel()
 		if err != nil || len(got.Records) != 1 {
 			t.Errorf("the first collector %s: Sample() = %v, %v; want the second one's record", name, got, err)
 		}
 	}
-	p := NewPool(PoolConfig{URLs: []string{partialURL}, Assess: assess})
-	for range 2 {
-		if _, err := p.Sample(t.Context(), q); !errors.Is(err, divided) {
-			t.Errorf("with only a partial collector: Sample() error = %v, want %v", err, divided)
+}
+
+func serveQueries(t *testing.T, h http.Handler) *httptest.Server {
+	s := httptest.NewServer(h)
+	t.Cleanup(s.Close)
+	return s
+}
+
+// newPoolOf returns a pool whose config file lists the first of the given collectors, and the server
+// at that URL. The other collectors attach. Each is named by its routers, one letter for each, and
+// one whose name begins with "?" is not trusted.
+func newPoolOf(t *testing.T, wrap func(http.Handler) http.Handler, names ...string) (*Pool, *httptest.Server) {
+	t.Helper()
+	keys := memberKeys(t, t.TempDir(), "n1")
+	newCollector := func(name string) *testCollector {
+		b, _ := collectorWithFlow(t, name, noon)
+		b.cfg.Learned = func([]netip.Prefix) (*flow.Samples, error) {
+			return &flow.Samples{Records: make([]flow.Record, len(name))}, nil
 		}
+		return b
+	}
+	configured := serveQueries(t, wrap(newCollector(names[0]).handler("")))
+	p := NewPool(PoolConfig{
+		URLs: []string{configured.URL}, Keys: keys.Client,
+		Trusts: func(id string) bool { return !strings.HasPrefix(id, "?") },
+		Assess: func(id string, others []string) (bool, []string) {
+			routers := slices.Compact(slices.Sorted(strings.SplitSeq(strings.Join(others, ""), "")))
+			return false, slices.DeleteFunc(routers, func(router string) bool { return id == "" || strings.Contains(id, router) })
+		},
+	})
+	for _, name := range names[1:] {
+		if err := attach(t, p, newCollector(name), keys); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return p, configured
+}
+
+// answerer returns the ID of the collector that answers a query, or the error.
+func answerer(t *testing.T, p *Pool) string {
+	t.Helper()
+	id, err := queryAny(t.Context(), p, false, func(ctx context.Context, s *Store) (string, error) {
+		_, err := s.Learned(ctx, []netip.Prefix{netip.PrefixFrom(server, 32)})
+		return s.id(), err
+	})
+	if err != nil {
+		return err.Error()
+	}
+	return id
+}
+
+// TestPoolWithDividedRouters checks which collector answers if not all have the same routers, before
+// and after the death of the one in the config file. See newPoolOf for the names.
+func TestPoolWithDividedRouters(t *testing.T) {
+	for _, row := range []struct {
+		name          string
+		collectors    []string
+		before, after string
+	}{
+		{"a trial collector with a router of its own", []string{"ab", "x", "ba"}, "ab", "ba"},
+		{"an untrusted collector with a further router", []string{"ab", "?abx", "ba"}, "ab", "ba"},
+		{"a collector with a further router", []string{"ab", "abc"}, "abc", "abc"},
+		{"collectors with different further routers", []string{"a", "ab", "acd"}, "a", "acd"},
+		{"routers divided between two collectors", []string{"a", "bc"}, "a", "collector bc cannot stand in, because it lacks the flows from a"},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			t.Parallel()
+			p, configured := newPoolOf(t, func(h http.Handler) http.Handler { return h }, row.collectors...)
+			answerer(t, p) // The first response reveals which collector is behind the URL.
+			if got := answerer(t, p); got != row.before {
+				t.Errorf("%q: answer from %q, want %q", row.collectors, got, row.before)
+			}
+			configured.Close()
+			if got := answerer(t, p); got != row.after && !strings.HasSuffix(got, "; "+row.after) {
+				t.Errorf("%q without the first: answer from %q, want %q", row.collectors, got, row.after)
+			}
+		})
+	}
+}
+
+// TestPoolOffersEveryBaselineButPrefersConfigured checks that Learned waits for the collector in the
+// config file although another is faster, and that Learners offers the baselines of both.
+func TestPoolOffersEveryBaselineButPrefersConfigured(t *testing.T) {
+	t.Parallel()
+	slowly := func(h http.Handler) http.Handler {
+		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			<-time.After(100 * time.Millisecond)
+			h.ServeHTTP(w, r)
+		})
+	}
+	// A collector's baseline has one record for each letter of its name.
+	p, _ := newPoolOf(t, slowly, "a", "aa")
+	var got []int
+	for _, learner := range append([]flow.Learner{p}, Learners(p)...) {
+		baseline, err := learner.Learned(t.Context(), []netip.Prefix{netip.PrefixFrom(server, 32)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		got = append(got, len(baseline.Records))
+	}
+	if want := []int{1, 1, 2}; !slices.Equal(got, want) {
+		t.Errorf("records in the baselines of the pool and of its learners = %v, want %v", got, want)
 	}
 }
 

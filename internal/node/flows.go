@@ -18,6 +18,7 @@ import (
 	"github.com/tidegate/tidegate/internal/flow/nfdump"
 	"github.com/tidegate/tidegate/internal/incident/transit/sampler"
 	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/internal/monitor/bystander"
 	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/internal/monitor/outbound"
 )
@@ -133,8 +134,7 @@ func (f Flows) hasStore() bool {
 func (w *wiring) flowStore(reports *collectorhealth.Registry) flow.Store {
 	password, _ := w.n.secret(w.n.cfg.Flows.ClickHouse.PasswordSecret)
 	return w.n.cfg.Flows.openStore(password, collector.PoolConfig{
-		Keys: w.keys.Client, Now: wallClock(),
-		Assess: func(id string) (bool, error) { return reports.Assess(w.controller.State(), id) },
+		Keys: w.keys.Client, Now: wallClock(), Assess: reports.Assess,
 		Trusts: func(id string) bool { return reports.Trusts(w.controller.State(), id) },
 	})
 }
@@ -166,6 +166,14 @@ func (f Flows) openStore(password string, pool collector.PoolConfig) flow.Store 
 // newOutboundChecker returns the monitor of traffic from unassigned addresses.
 func (w *wiring) newOutboundChecker(store flow.Store) *outbound.Checker {
 	return outbound.NewChecker(w.controller, collector.Stores(store))
+}
+
+// newBystanderChecker returns the component that checks merged rules against customers' baselines.
+func (w *wiring) newBystanderChecker(store flow.Store, reports *collectorhealth.Registry, transits *sampler.Sampler) *bystander.Checker {
+	return bystander.NewChecker(bystander.Deps{
+		Cluster: w.controller, Collectors: func() []flow.Learner { return collector.Learners(store) },
+		Detection: reports.Status, Analysis: transits.Latest, Logger: w.n.log.With("part", "baselines"),
+	})
 }
 
 // newTransitSampler returns the analyzer of the traffic on full transit circuits.

@@ -32,10 +32,8 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/controller/audit"
-	"github.com/tidegate/tidegate/internal/collector"
 	"github.com/tidegate/tidegate/internal/config/strict"
 	"github.com/tidegate/tidegate/internal/detect/rollout"
-	"github.com/tidegate/tidegate/internal/monitor/bystander"
 	"github.com/tidegate/tidegate/internal/monitor/certwatch"
 	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/internal/monitor/members"
@@ -279,6 +277,7 @@ func (w *wiring) buildComponents() ([]component, error) {
 	}
 	incidents := w.newIncidentStore()
 	detectors := collectorhealth.New(wallClock())
+	detectors.LogTime = w.controller.LogTime
 	collectorsFile := collectorhealth.OpenFile(detectors, cfg.collectorsFile(), log.With("part", "detection"))
 	signIn, err := w.newSignIn()
 	if err != nil {
@@ -367,10 +366,7 @@ func (w *wiring) buildComponents() ([]component, error) {
 		{"outbound", w.newOutboundChecker(store).Run},
 		{"probes", prober.Run},
 		{"upstreams", loads.Run},
-		{"baselines", bystander.NewChecker(bystander.Deps{
-			Cluster: w.controller, Collectors: collector.Learners(store), Detection: detectors.Status, Analysis: transits.Latest,
-			Logger: log.With("part", "baselines"),
-		}).Run},
+		{"baselines", w.newBystanderChecker(store, detectors, transits).Run},
 		{"transit", transits.Run},
 		{"incidents", scheduler.Run},
 		{"counters", poller.Run},

@@ -187,7 +187,7 @@ func extendNode(cmd *cobra.Command, p *output.Printer, plan *newnode.ClusterSpec
 		}
 	}
 	if newCollector && local.PlainQueries {
-		p.Sentence("Every user of this machine can query the collector. To prevent that, start it with --answer-tls, " +
+		p.Sentence("Every user of this machine can query the collector, and it cannot stand in for another. To change that, start it with --answer-tls, " +
 			"and use an https URL in the node's config file.")
 	}
 	switch {

@@ -27,7 +27,8 @@ const (
 // Offer lets the nodes query a collector through connections that the collector opens. A node can then
 // turn to it when another collector fails, although it does not know or cannot reach its address.
 type Offer struct {
-	// TLSHost is a host that the certificate of the query API names, or empty without TLS.
+	// TLSHost is a host that the certificate of the query API names, or empty without TLS. The
+	// nodes then decline the offer, and say why.
 	TLSHost string
 	// Listener receives the connections, on which the query API must be served.
 	Listener *tunnel.Listener

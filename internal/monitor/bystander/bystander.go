@@ -70,8 +70,8 @@ type Cluster interface {
 // Deps holds the dependencies of a Checker.
 type Deps struct {
 	Cluster Cluster
-	// Collectors holds the sources of baselines. It is empty if the flow store has none.
-	Collectors []flow.Learner
+	// Collectors returns the current sources of baselines, or none if the flow store has none.
+	Collectors func() []flow.Learner
 	// Detection returns the detection state of the named customer, or of all if the name is empty.
 	Detection func(s *policy.State, customer string) *pb.GetDetectionResponse
 	// Analysis returns the latest analysis of the named upstream's circuit. It may be nil.
@@ -102,6 +102,12 @@ type result struct {
 type subject struct {
 	customer inventory.CustomerID
 	family   flowspec.Family
+}
+
+// source is a collector during one round of queries.
+type source struct {
+	flow.Learner
+	failed atomic.Bool
 }
 
 // NewChecker returns a Checker. It does nothing until Run is called.
@@ -182,7 +188,10 @@ func (c *Checker) computeResults(ctx context.Context, s *policy.State, missing m
 	for _, d := range c.deps.Detection(s, "").GetCustomers() {
 		live[inventory.CustomerID(d.GetCustomer())] = d.GetState() == "watched" && !d.GetObserve()
 	}
-	failed := make([]atomic.Bool, len(c.deps.Collectors))
+	var sources []*source
+	for _, collector := range c.deps.Collectors() {
+		sources = append(sources, &source{Learner: collector})
+	}
 	var queries errgroup.Group
 	queries.SetLimit(parallelQueries)
 	for who, matches := range missing {
@@ -192,7 +201,7 @@ func (c *Checker) computeResults(ctx context.Context, s *policy.State, missing m
 			prefixes = space.Fewest(prefixes)
 			var baselines []signature.Window
 			if live[who.customer] {
-				baselines = c.baselinesOf(ctx, s, who.customer, prefixes, failed)
+				baselines = c.baselinesOf(ctx, s, who.customer, prefixes, sources)
 			}
 			for _, match := range matches {
 				r := result{record.Coverage{Customer: who.customer, Prefixes: prefixes, Baseline: effectOn(baselines, match)}, now.Add(resultLifetime)}
@@ -212,9 +221,8 @@ func (c *Checker) computeResults(ctx context.Context, s *policy.State, missing m
 }
 
 // baselinesOf returns the usable baselines of the customer's prefixes from all collectors, since
-// each may see other routers. It skips the collectors that are marked in the argument failed, and
-// marks those that fail.
-func (c *Checker) baselinesOf(ctx context.Context, s *policy.State, customer inventory.CustomerID, prefixes []netip.Prefix, failed []atomic.Bool) []signature.Window {
+// each may see other routers. It skips the sources that have failed, and marks those that fail.
+func (c *Checker) baselinesOf(ctx context.Context, s *policy.State, customer inventory.CustomerID, prefixes []netip.Prefix, sources []*source) []signature.Window {
 	// The prefixes may contain links and other customers, whose traffic says nothing about the
 	// addresses that a merged rule would cover.
 	isForeign := func(r flow.Record) bool {
@@ -223,15 +231,15 @@ func (c *Checker) baselinesOf(ctx context.Context, s *policy.State, customer inv
 		return !owned || owner.ID != customer || len(s.ProtectedOverlapping(host)) > 0
 	}
 	var baselines []signature.Window
-	for i, collector := range c.deps.Collectors {
-		if failed[i].Load() {
+	for _, collector := range sources {
+		if collector.failed.Load() {
 			continue
 		}
 		limited, cancel := context.WithTimeout(ctx, queryTimeout)
 		samples, err := collector.Learned(limited, prefixes)
 		cancel()
 		if err != nil {
-			if !errors.Is(err, flow.ErrNoFlows) && !failed[i].Swap(true) {
+			if !errors.Is(err, flow.ErrNoFlows) && !collector.failed.Swap(true) {
 				c.deps.Logger.Warn("cannot get baselines from a collector, so merged rules may cover fewer customers", "error", err)
 			}
 			continue

@@ -122,7 +122,7 @@ func TestOnlyLiveCustomersWithBaselinesAreReportedUnharmed(t *testing.T) {
 	first := &fakeCollector{baselines: map[byte]learned{0: quic, 1: quic, 4: {443, time.Second, 200}, 5: quic, 6: quic}}
 	second := &fakeCollector{baselines: map[byte]learned{1: {389, time.Hour, 200}, 2: quic}}
 	down := &fakeCollector{err: errors.New("connection refused")}
-	c := NewChecker(Deps{Collectors: []flow.Learner{down, first, second}, Detection: detection, Logger: slog.New(slog.DiscardHandler)})
+	c := NewChecker(Deps{Collectors: learners(down, first, second), Detection: detection, Logger: slog.New(slog.DiscardHandler)})
 	const unknown, spared, harmed = record.BaselineUnknown, record.BaselineSpared, record.BaselineHarmed
 	want := []record.BaselineEffect{spared, harmed, spared, unknown, unknown, unknown, unknown, unknown}
 	s := attackedState(t)
@@ -155,7 +155,7 @@ func TestBaselineNeedsEnoughOwnSamples(t *testing.T) {
 	}}
 	want := make([]record.BaselineEffect, 8)
 	want[3] = record.BaselineSpared
-	got := effects(NewChecker(Deps{Collectors: []flow.Learner{collector}, Detection: detection}).check(t.Context(), s, noon()))
+	got := effects(NewChecker(Deps{Collectors: learners(collector), Detection: detection}).check(t.Context(), s, noon()))
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("effects on c0 to c7 (-want +got):\n%s", diff)
 	}
@@ -166,7 +166,7 @@ func TestBaselineNeedsEnoughOwnSamples(t *testing.T) {
 func TestCustomerIsCheckedAsSoonAsItIsLive(t *testing.T) {
 	status := &pb.CustomerDetection{Customer: "c1", State: "learning"}
 	c := NewChecker(Deps{
-		Collectors: []flow.Learner{&fakeCollector{baselines: map[byte]learned{1: {443, time.Hour, 200}}}},
+		Collectors: learners(&fakeCollector{baselines: map[byte]learned{1: {443, time.Hour, 200}}}),
 		Detection: func(*policy.State, string) *pb.GetDetectionResponse {
 			return &pb.GetDetectionResponse{Customers: []*pb.CustomerDetection{status}}
 		},
@@ -182,7 +182,7 @@ func TestCustomerIsCheckedAsSoonAsItIsLive(t *testing.T) {
 // TestStoreWithoutBaselinesGivesUnknownResults checks that every customer gets a result even if
 // there is no collector, so that the leader can merge the rules of the victims.
 func TestStoreWithoutBaselinesGivesUnknownResults(t *testing.T) {
-	got := effects(NewChecker(Deps{Detection: detection}).check(t.Context(), attackedState(t), noon()))
+	got := effects(NewChecker(Deps{Collectors: learners(), Detection: detection}).check(t.Context(), attackedState(t), noon()))
 	if diff := cmp.Diff(make([]record.BaselineEffect, 8), got); diff != "" {
 		t.Errorf("effects on c0 to c7 (-want +got):\n%s", diff)
 	}
@@ -226,4 +226,8 @@ func TestFloodIsAttributedToCircuitOnlyFromItsOwnSamples(t *testing.T) {
 			t.Errorf("%s: SeenAt and AbsentAt = %s, want %s", name, got, row.want)
 		}
 	}
+}
+
+func learners(all ...flow.Learner) func() []flow.Learner {
+	return func() []flow.Learner { return all }
 }

@@ -60,12 +60,19 @@ func collectorKeyOf(c *pb.Collector) collectorKey { return collectorKey{c.GetDet
 // Registry holds the latest report of each collector that a node knows, and the port readings of
 // customers' lines. It is safe for concurrent use.
 type Registry struct {
+	// LogTime reads the clock of the raft log, as (*controller.Controller).LogTime does. It must be set
+	// before the Registry is used. If it is nil, the wall clock stands in for it.
+	LogTime func() (now time.Time, known bool)
+
 	wall    func() time.Time
 	started time.Time
 
 	mu sync.Mutex // guards the fields below
 	// The values of collectors are replaced, never modified in place.
 	collectors map[collectorKey]*pb.Collector
+	// awaitedSince holds, for each exporter that a collector has not heard from since its start, the
+	// time of the collector's first start after the exporter's last datagram.
+	awaitedSince map[collectorKey]map[string]time.Time
 	// forgotten records the collectors and exporters that were removed, so that their old reports
 	// are not accepted again. It maps a collector name or an exporter address to the time of the
 	// removal.
@@ -77,12 +84,25 @@ type Registry struct {
 
 // New returns an empty Registry.
 func New(now func() time.Time) *Registry {
-	return &Registry{wall: now, started: now(), collectors: map[collectorKey]*pb.Collector{}, forgotten: map[string]time.Time{}}
+	return &Registry{
+		wall: now, started: now(), collectors: map[collectorKey]*pb.Collector{},
+		awaitedSince: map[collectorKey]map[string]time.Time{}, forgotten: map[string]time.Time{},
+	}
 }
 
 // now reads the Registry's own clock, on which all its timestamps are. That clock starts at the wall
 // time and then follows the monotonic clock, so no step of the wall clock changes the age of a report.
 func (r *Registry) now() time.Time { return r.started.Add(r.wall().Sub(r.started)) }
+
+// logNow returns the time to compare with those in a policy.State, such as the end of a quarantine.
+func (r *Registry) logNow() time.Time {
+	if r.LogTime != nil {
+		if now, known := r.LogTime(); known {
+			return now
+		}
+	}
+	return r.wall()
+}
 
 // wallLead returns how far the wall clock has been set forward since the Registry was created.
 func (r *Registry) wallLead() time.Duration { return skew.Step(r.started, r.wall()) }
@@ -157,6 +177,7 @@ func (r *Registry) collectorCount(detector string) int {
 func (r *Registry) storeMerged(c, other *pb.Collector) {
 	if r.isForgotten(c.GetName(), c.GetLastContact()) {
 		delete(r.collectors, collectorKeyOf(c))
+		delete(r.awaitedSince, collectorKeyOf(c))
 		return
 	}
 	merged := shallowCopy(c)
@@ -174,7 +195,30 @@ func (r *Registry) storeMerged(c, other *pb.Collector) {
 		}
 		merged.Exporters = append(merged.Exporters, e)
 	}
+	r.limitRestartGrace(merged)
 	r.collectors[collectorKeyOf(c)] = merged
+}
+
+// limitRestartGrace marks the exporters of c as silent that it has awaited for too long, counted from
+// its first restart. A collector in a crash loop reports at each start, so it is never down, and its
+// uptime never reaches the limit. The caller must hold mu, and own the slice c.Exporters.
+func (r *Registry) limitRestartGrace(c *pb.Collector) {
+	before, awaited := r.awaitedSince[collectorKeyOf(c)], map[string]time.Time{}
+	for i, e := range c.GetExporters() {
+		if !isAwaited(c, e) {
+			continue
+		}
+		since := before[e.GetAddress()]
+		if since.Before(e.GetLastDatagram().AsTime()) {
+			since = c.GetStarted().AsTime()
+		}
+		awaited[e.GetAddress()] = since
+		if c.GetLastContact().AsTime().Sub(since) >= silenceLimit(e) {
+			c.Exporters[i] = proto.CloneOf(e)
+			c.Exporters[i].State = silent
+		}
+	}
+	r.awaitedSince[collectorKeyOf(c)] = awaited
 }
 
 func (r *Registry) isForgotten(name string, lastHeard *timestamppb.Timestamp) bool {

@@ -377,9 +377,73 @@ func TestWallClockStepsDoNotAgeReports(t *testing.T) {
 	}
 }
 
-// TestCollectorThatLacksRouterIsNotQueried checks that a collector without one of the routers is
-// refused and raises a warning, also after the complete collector has died.
-func TestCollectorThatLacksRouterIsNotQueried(t *testing.T) {
+// TestCollectorInCrashLoopPages checks that a collector that restarts every five seconds, and never
+// lives to hear from an exporter, pages as soon as a silent exporter would. A later restart after it
+// has recovered gets the whole grace again.
+func TestCollectorInCrashLoopPages(t *testing.T) {
+	c := newClock()
+	direct, indirect := New(c.now), New(c.now)
+	report := func(one *pb.Collector, want ...string) {
+		t.Helper()
+		mustReport(t, direct, one)
+		exchange(direct, indirect)
+		wantSummary(t, direct, want...)
+		wantSummary(t, indirect, want...)
+	}
+	restarted := func() *pb.Collector { return &pb.Collector{Name: "a", Started: ago(0)} }
+	for range 2 {
+		report(healthyCollector("a"), OK)
+		c.advance(70)
+		for range silentAfter / ReportEvery {
+			report(restarted(), Unknown)
+			c.advance(5)
+		}
+		for range 3 {
+			report(restarted(), Lost, "exporter_silent page", "exporter_silent page")
+			c.advance(5)
+		}
+	}
+}
+
+// TestQuarantineEndsByLogTime checks that a quarantine lasts as long as the raft log says, although the
+// node started with a wrong clock.
+func TestQuarantineEndsByLogTime(t *testing.T) {
+	for _, off := range []time.Duration{time.Hour, -time.Hour} {
+		logged := newClock()
+		r := New(func() time.Time { return logged.at.Add(off) })
+		r.LogTime = func() (time.Time, bool) { return logged.at, true }
+		q := record.Quarantine{Source: "flows", Until: logged.at.Add(time.Minute)}
+		s, err := policy.NewState().Apply(policy.Entry{Index: 1, At: logged.at}, []policy.Change{&policy.PutQuarantine{Quarantine: q}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, want := range []bool{true, false} {
+			one := healthyCollector("a")
+			one.Customers[0].Line = &pb.Line{CapacityBitsPerSecond: 1e9}
+			one.Customers[0].SampledBitsPerSecond = new(1e6)
+			mustReport(t, r, one)
+			lines := map[string]customerLine{"a": {}}
+			r.applyCollectorReadings(lines, s, r.now())
+			for use, got := range map[string]bool{
+				"problems": len(r.Problems(s)) > 0,
+				"queries":  !r.Trusts(s, "flows/a"),
+				"services": len(r.BuildResponse(s, "flows", "a").GetUntrustedDetectors()) > 0,
+				"lines":    len(r.LineEvidence(s)) == 0,
+				"ports":    !lines["a"].sampled,
+			} {
+				if got != want {
+					t.Errorf("with a clock that is off by %v: quarantined for %s = %t, want %t", off, use, got, want)
+				}
+			}
+			logged.advance(61)
+		}
+	}
+}
+
+// TestCollectorLacksOnlyRoutersOfNamedCollectors checks that a collector without one of the routers
+// raises a warning, and that Assess names the router if the complete collector counts, also after its
+// death.
+func TestCollectorLacksOnlyRoutersOfNamedCollectors(t *testing.T) {
 	c := newClock()
 	r := New(c.now)
 	s := policy.NewState()
@@ -388,12 +452,15 @@ func TestCollectorThatLacksRouterIsNotQueried(t *testing.T) {
 	mustReport(t, r, healthyCollector("a"))
 	mustReport(t, r, partial)
 	wantSummary(t, r, Degraded, "exporters_divided warning")
-	if impaired, err := r.Assess(s, "flows/a"); impaired || err != nil {
-		t.Errorf("Assess(the complete collector) = %t, %v; want false and no error", impaired, err)
+	both := []string{"flows/a", "flows/b"}
+	for id, others := range map[string][]string{"flows/a": both, "flows/b": {"flows/b"}} {
+		if impaired, lacks := r.Assess(id, others); impaired || len(lacks) > 0 {
+			t.Errorf("Assess(%q, %q) = %t, %q; want false and no router", id, others, impaired, lacks)
+		}
 	}
 	for range 2 {
-		if _, err := r.Assess(s, "flows/b"); err == nil || !strings.Contains(err.Error(), "192.0.2.2") {
-			t.Errorf("Assess(the partial collector): error = %v, want one that names 192.0.2.2", err)
+		if _, lacks := r.Assess("flows/b", both); !cmp.Equal(lacks, []string{"192.0.2.2"}) {
+			t.Errorf("Assess(the partial collector) lacks %q, want 192.0.2.2", lacks)
 		}
 		c.advance(60)
 	}

@@ -31,7 +31,7 @@ func (r *Registry) LineEvidence(s *policy.State) map[string]congestion.Evidence 
 	}
 	now := r.now()
 	for _, c := range r.sortedCollectors() {
-		if _, quarantined := s.Quarantined(c.GetDetector(), now); quarantined || r.collectorState(c, now) != working {
+		if _, quarantined := s.Quarantined(c.GetDetector(), r.logNow()); quarantined || r.collectorState(c, now) != working {
 			continue
 		}
 		for _, view := range c.GetCustomers() {

@@ -89,7 +89,7 @@ func (r *Registry) readPorts(ctx context.Context, s *policy.State, poller Poller
 // the traffic rates from the collectors' flow samples. It ignores quarantined detectors.
 func (r *Registry) applyCollectorReadings(lines map[string]customerLine, s *policy.State, now time.Time) {
 	for _, c := range r.sortedCollectors() {
-		if _, quarantined := s.Quarantined(c.GetDetector(), now); quarantined || r.collectorState(c, now) != working {
+		if _, quarantined := s.Quarantined(c.GetDetector(), r.logNow()); quarantined || r.collectorState(c, now) != working {
 			continue
 		}
 		for _, view := range c.GetCustomers() {

@@ -50,6 +50,7 @@ const tolerableLoss = 0.2
 // evaluation holds the state of all collectors at one point in time, and the problems found in it.
 type evaluation struct {
 	now        time.Time
+	logNow     time.Time     // see Registry.logNow
 	state      *policy.State // nil if unknown
 	collectors []*evaluatedCollector
 	lines      map[string]customerLine
@@ -67,7 +68,7 @@ type evaluatedCollector struct {
 // evaluate computes the state of each collector and exporter at the time now, and lists their
 // problems. Problems of severity Page come first. The replicated state s may be nil.
 func (r *Registry) evaluate(now time.Time, s *policy.State) *evaluation {
-	j := &evaluation{now: now, state: s, lines: r.allLines()}
+	j := &evaluation{now: now, logNow: r.logNow(), state: s, lines: r.allLines()}
 	for _, c := range r.sortedCollectors() {
 		one := &evaluatedCollector{Collector: cloneWithoutCustomers(c), customers: c.GetCustomers(), exporters: map[string]*pb.Exporter{}}
 		one.State = r.collectorState(c, now)
@@ -169,9 +170,12 @@ func (j *evaluation) checkExporter(c *evaluatedCollector, e *pb.Exporter) {
 	covered := j.isExporterCovered(c, e.GetAddress())
 	switch e.GetState() {
 	case silent:
+		advice := "Check the router's export and the path to the collector. If it is retired: tidegate detector forget " + e.GetAddress()
+		if isAwaited(c.Collector, e) {
+			advice = "The collector has just restarted. If it keeps restarting, see its log. " + advice
+		}
 		j.addProblem(ExporterSilent, covered, c, e,
-			fmt.Sprintf("%s has sent nothing to %s for %s", name, at, formatSeconds(ageAtLastReport(c.Collector, e.GetLastDatagram()))),
-			"Check the router's export and the path to the collector. If it is retired: tidegate detector forget "+e.GetAddress())
+			fmt.Sprintf("%s has sent nothing to %s for %s", name, at, formatSeconds(ageAtLastReport(c.Collector, e.GetLastDatagram()))), advice)
 	case idle: // This may be harmless, because a standby router has no traffic to sample.
 		others := slices.ContainsFunc(c.GetExporters(), isHealthyExporter)
 		j.addProblem(ExporterSilent, covered || others, c, e,
@@ -216,7 +220,7 @@ func (j *evaluation) isQuarantined(detector string) bool {
 	if j.state == nil {
 		return false
 	}
-	_, is := j.state.Quarantined(detector, j.now)
+	_, is := j.state.Quarantined(detector, j.logNow)
 	return is
 }
 

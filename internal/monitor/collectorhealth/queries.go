@@ -10,8 +10,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// This file decides which collectors a node may query. Every router must export to every collector.
-// A collector that lacks a router would understate each attack, so it is not queried.
+// This file judges the collectors that a node may query. Every router must export to every collector,
+// because one that lacks a router understates each attack.
 
 // ID returns the text that identifies a collector to the node's flow store.
 func ID(detector, name string) string { return detector + "/" + name }
@@ -30,13 +30,13 @@ func findByID(all []*pb.Collector, id string) *pb.Collector {
 // quarantined nor has a trust of 0.
 func (r *Registry) Trusts(s *policy.State, id string) bool {
 	c := findByID(r.sortedCollectors(), id)
-	return c != nil && len(untrustedDetectors(s, []*pb.Collector{c}, r.now())) == 0
+	return c != nil && len(untrustedDetectors(s, []*pb.Collector{c}, r.logNow())) == 0
 }
 
-// Assess reports whether the collector with the given ID has a fault that another may not have. It
-// returns an error if the collector has never heard from a router that exports to another. Nothing is
-// held against a collector that has not reported.
-func (r *Registry) Assess(s *policy.State, id string) (impaired bool, err error) {
+// Assess compares the collector with the given ID to the others that are named. It reports whether the
+// collector has a fault that another may not have, and returns the routers that export to one of the
+// others but that it has never heard from. Nothing is held against a collector that has not reported.
+func (r *Registry) Assess(id string, others []string) (impaired bool, lacks []string) {
 	all := r.sortedCollectors()
 	c := findByID(all, id)
 	if c == nil {
@@ -44,30 +44,23 @@ func (r *Registry) Assess(s *policy.State, id string) (impaired bool, err error)
 	}
 	now := r.now()
 	impaired = r.collectorState(c, now) != working || c.GetKafkaProblem() != "" || conditionHasLasted(c, c.GetLossySince(), sustainedLossAfter)
-	untrusted := untrustedDetectors(s, all, now)
-	for _, other := range all {
-		if other == c || other.GetDetector() != c.GetDetector() && slices.Contains(untrusted, other.GetDetector()) {
-			continue
+	for _, otherID := range others {
+		if other := findByID(all, otherID); other != nil && other != c {
+			// A dead collector counts too, because its routers still carry traffic.
+			lacks = append(lacks, exportersUnknownAt(c, other)...)
+			impaired = impaired || r.collectorState(other, now) == working && len(exportersMissingAt(c, other)) > 0
 		}
-		// A dead collector counts too, because its routers still carry traffic.
-		if text := describeDivision(c, other); text != "" {
-			return true, fmt.Errorf("%s; export from every router to every collector", text)
-		}
-		impaired = impaired || r.collectorState(other, now) == working && len(exportersMissingAt(c, other)) > 0
 	}
-	return impaired, nil
+	slices.Sort(lacks)
+	return impaired, slices.Compact(lacks)
 }
 
-// describeDivision names the exporters that deliver flows to the collector other but that c has never
-// heard from. It returns "" if there are none.
-func describeDivision(c, other *pb.Collector) string {
-	unknown := slices.DeleteFunc(exportersMissingAt(c, other), func(address string) bool {
+// exportersUnknownAt returns the addresses of the exporters that deliver flows to the collector other
+// but that c has never heard from.
+func exportersUnknownAt(c, other *pb.Collector) []string {
+	return slices.DeleteFunc(exportersMissingAt(c, other), func(address string) bool {
 		return slices.ContainsFunc(c.GetExporters(), func(e *pb.Exporter) bool { return e.GetAddress() == address })
 	})
-	if len(unknown) == 0 {
-		return ""
-	}
-	return fmt.Sprintf("collector %s lacks the flows that collector %s receives from %s", c.GetName(), other.GetName(), reason.List(unknown, strings.Clone))
 }
 
 // checkDivision records a problem if routers export to another working collector, but not to c.
@@ -80,9 +73,10 @@ func (j *evaluation) checkDivision(c *evaluatedCollector) {
 		if other == c || other.GetState() != working {
 			continue
 		}
-		if text := describeDivision(c.Collector, other.Collector); text != "" {
+		if unknown := exportersUnknownAt(c.Collector, other.Collector); len(unknown) > 0 {
+			text := fmt.Sprintf("collector %s lacks the flows that collector %s receives from %s", c.GetName(), other.GetName(), reason.List(unknown, strings.Clone))
 			j.addProblem(ExportersDivided, true, c, nil, text,
-				"It can miss an overload, and the nodes do not query it. Export from every router to every collector, from the same address.")
+				"It can miss an overload, and understates attacks. Export from every router to every collector, from the same address.")
 			return
 		}
 	}

@@ -32,7 +32,7 @@ func (r *Registry) BuildResponse(state *policy.State, detector, name string) *pb
 		return out
 	}
 	own := all[i]
-	out.UntrustedDetectors = untrustedDetectors(state, all, r.now())
+	out.UntrustedDetectors = untrustedDetectors(state, all, r.logNow())
 	out.ForgottenCollectors = r.forgottenCollectors(all)
 	out.DefendedElsewhere = r.customersDefendedElsewhere(state, own, all)
 	size := 0
@@ -59,10 +59,10 @@ func (r *Registry) BuildResponse(state *policy.State, detector, name string) *pb
 
 // untrustedDetectors returns the detectors of the given collectors that are quarantined or have a
 // trust of 0.
-func untrustedDetectors(state *policy.State, collectors []*pb.Collector, now time.Time) []string {
+func untrustedDetectors(state *policy.State, collectors []*pb.Collector, logNow time.Time) []string {
 	var out []string
 	for _, c := range collectors {
-		_, quarantined := state.Quarantined(c.GetDetector(), now)
+		_, quarantined := state.Quarantined(c.GetDetector(), logNow)
 		document, hasDocument := state.Detector(c.GetDetector())
 		if quarantined || (hasDocument && document.Trust == 0) {
 			out = append(out, c.GetDetector())

@@ -76,20 +76,25 @@ func (r *Registry) collectorState(c *pb.Collector, now time.Time) string {
 //
 // A collector's downtime is not the fault of its exporters. If a restarted collector has not yet had
 // the time to hear from e, a fault therefore counts only if the field e.State shows that it existed
-// before. Otherwise the state is Unknown.
+// before, or that the collector keeps restarting (see limitRestartGrace). Otherwise the state is
+// Unknown.
 func exporterState(c *pb.Collector, e *pb.Exporter) string {
 	state := exporterStateFromTimes(c, e)
-	uptime := ageAtLastReport(c, nil)
-	awaited := ageAtLastReport(c, e.GetLastDatagram()) > uptime && uptime < silenceLimit(e)
 	wasFaulty := slices.Contains([]string{silent, idle, unused, lossy}, e.GetState())
 	switch {
-	case !awaited || state == OK:
+	case !isAwaited(c, e) || state == OK:
 		return state
 	case wasFaulty:
 		return e.GetState()
 	default:
 		return Unknown
 	}
+}
+
+// isAwaited reports whether c has recently restarted and has not heard from e since.
+func isAwaited(c *pb.Collector, e *pb.Exporter) bool {
+	uptime := ageAtLastReport(c, nil)
+	return ageAtLastReport(c, e.GetLastDatagram()) > uptime && uptime < silenceLimit(e)
 }
 
 // silenceLimit returns the time without datagrams after which e counts as silent.
