@@ -1,9 +1,12 @@
 package report
 
 import (
+	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/tidegate/tidegate/internal/display"
+	"github.com/tidegate/tidegate/internal/incident"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -65,7 +68,7 @@ func attackOf(s *pb.AttackSummary) *Attack {
 
 // attackForCustomer converts an attack summary for a customer's version of a report. Unlike
 // attackOf, it omits the detector's explanation and the breakdowns by router and interface. It
-// returns nil if the attack also targeted addresses outside the customer's official prefixes.
+// returns nil if the attack also targeted addresses that are not the customer's.
 func attackForCustomer(c Customer, s *pb.AttackSummary) *Attack {
 	for _, target := range s.GetAttack().GetTargets() {
 		if !c.owns(target) {
@@ -73,7 +76,7 @@ func attackForCustomer(c Customer, s *pb.AttackSummary) *Attack {
 		}
 	}
 	out := attackOf(s)
-	if out == nil {
+	if out == nil || c.mayIncludeForeignTraffic(s.GetAttack()) {
 		return nil
 	}
 	all := out.Composition
@@ -110,3 +113,13 @@ func (s Service) With() string { return display.DeliveredShare(s.WithRules, s.Co
 // Without returns the share of the service's traffic that would have arrived without the rules, as
 // display text.
 func (s Service) Without() string { return display.DeliveredShare(s.WithoutRules, s.WithoutRules < 1) }
+
+// mayIncludeForeignTraffic reports whether the flow samples of an attack may include traffic to other
+// customers inside its targets. Only attacks that older versions recorded have such samples.
+func (c Customer) mayIncludeForeignTraffic(a *pb.Attack) bool {
+	sampled := incident.ParsePrefixes(a.GetTargets())
+	if int(a.GetTargetCount()) > len(sampled) {
+		sampled = c.Official
+	}
+	return len(a.GetAttackIds()) == 0 && slices.ContainsFunc(c.Foreign, func(p netip.Prefix) bool { return slices.ContainsFunc(sampled, p.Overlaps) })
+}

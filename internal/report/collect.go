@@ -80,6 +80,9 @@ func Collect(ctx context.Context, api API, q Query, now time.Time) (*Report, err
 	if err != nil {
 		return nil, err
 	}
+	if customers[q.Customer], err = api.withForeignPrefixes(ctx, customers[q.Customer]); err != nil {
+		return nil, err
+	}
 	records := map[string][]*pb.AuditRecord{}
 	if q.Customer == "" && len(mitigations) > 0 {
 		if records, err = api.fetchAuditRecords(ctx, mitigations); err != nil {
@@ -327,25 +330,12 @@ func (api API) fetchCustomers(ctx context.Context, customerID string, mitigation
 		out[m.GetCustomer()] = Customer{ID: m.GetCustomer(), Name: m.GetCustomer()}
 	}
 	if len(out) > maxDetailed { // Listing all customers is faster than this many single requests.
-		for req := (&pb.ListDocumentsRequest{Kind: "Customer", PageSize: listPageSize}); ; {
-			r, err := api.Inventory.ListDocuments(ctx, req)
-			if err != nil {
-				return nil, err
+		return out, api.forEachCustomer(ctx, func(doc *pb.Customer) (err error) {
+			if _, asked := out[doc.GetId()]; asked {
+				out[doc.GetId()], err = parseCustomer(doc)
 			}
-			for _, d := range r.GetDocuments() {
-				id := d.GetCustomer().GetId()
-				if _, asked := out[id]; !asked {
-					continue
-				}
-				if out[id], err = parseCustomer(d.GetCustomer()); err != nil {
-					return nil, err
-				}
-			}
-			req.PageToken = r.GetNextPageToken()
-			if req.GetPageToken() == "" {
-				return out, nil
-			}
-		}
+			return err
+		})
 	}
 	for id := range out {
 		r, err := api.Inventory.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Customer", Name: id}})
@@ -360,6 +350,52 @@ func (api API) fetchCustomers(ctx context.Context, customerID string, mitigation
 		}
 	}
 	return out, nil
+}
+
+// forEachCustomer calls f for each customer that the caller may see, and stops at the first error.
+func (api API) forEachCustomer(ctx context.Context, f func(*pb.Customer) error) error {
+	for req := (&pb.ListDocumentsRequest{Kind: "Customer", PageSize: listPageSize}); ; {
+		r, err := api.Inventory.ListDocuments(ctx, req)
+		if err != nil {
+			return err
+		}
+		for _, d := range r.GetDocuments() {
+			if err := f(d.GetCustomer()); err != nil {
+				return err
+			}
+		}
+		req.PageToken = r.GetNextPageToken()
+		if req.GetPageToken() == "" {
+			return nil
+		}
+	}
+}
+
+// withForeignPrefixes returns c with its field Foreign set. A customer's own credentials show no other
+// customers, but then the API omits their data itself.
+func (api API) withForeignPrefixes(ctx context.Context, c Customer) (Customer, error) {
+	if len(c.Official) == 0 {
+		return c, nil
+	}
+	err := api.forEachCustomer(ctx, func(doc *pb.Customer) error {
+		if doc.GetId() == c.ID {
+			return nil
+		}
+		other, err := parseCustomer(doc)
+		for _, p := range other.Official {
+			// If two customers have the same prefix, it belongs to the nested one.
+			if liesInAny(p, c.Official) && (doc.GetWithin() == c.ID || !slices.Contains(c.Official, p)) {
+				c.Foreign = append(c.Foreign, p)
+			}
+		}
+		for _, l := range doc.GetLinks() {
+			if p, err := netip.ParsePrefix(l.GetPrefix()); err == nil && liesInAny(p, c.Official) {
+				c.Foreign = append(c.Foreign, p)
+			}
+		}
+		return err
+	})
+	return c, err
 }
 
 func parseCustomer(doc *pb.Customer) (Customer, error) {

@@ -190,6 +190,9 @@ type Customer struct {
 	// Official holds the customer's official prefixes. Targets outside them are omitted from the
 	// report.
 	Official []netip.Prefix
+	// Foreign holds the prefixes and links of other customers that lie inside Official. Targets in
+	// them are omitted too.
+	Foreign []netip.Prefix
 }
 
 // New builds the operator's version of a report.
@@ -286,10 +289,15 @@ func customerTimeline(history []*pb.Event, manual bool) []Event {
 	return out
 }
 
-// owns reports whether target lies entirely within one of the customer's official prefixes.
+// owns reports whether target lies entirely within one of the customer's official prefixes, and not
+// within the part of another customer.
 func (c Customer) owns(target string) bool {
 	t, err := netip.ParsePrefix(target)
-	return err == nil && slices.ContainsFunc(c.Official, func(p netip.Prefix) bool { return p.Bits() <= t.Bits() && p.Contains(t.Addr()) })
+	return err == nil && liesInAny(t, c.Official) && !liesInAny(t, c.Foreign)
+}
+
+func liesInAny(p netip.Prefix, all []netip.Prefix) bool {
+	return slices.ContainsFunc(all, func(outer netip.Prefix) bool { return outer.Bits() <= p.Bits() && outer.Contains(p.Addr()) })
 }
 
 // wasStarted reports whether a mitigation has taken effect. It returns false if its start awaits

@@ -56,8 +56,8 @@ func TestCustomerReportHidesInternalNames(t *testing.T) {
 		lacks []string
 	}{
 		{"the operator's", New("backbone", made, sourcesWithInternalNames()), append([]string{"M17", "2026-12-01", "203.0.113.4/30"}, names...), []string{"EDGE3"}},
-		{"the customer's", ForCustomer("backbone", Customer{"uni-a", "University <script>|A", own}, made, sourcesWithInternalNames()), []string{"M17", "203.0.113.4/30 (your link)", "The mitigation ended", "15"}, names},
-		{"another customer's", ForCustomer("backbone", Customer{"uni-b", "University B", own}, made, sourcesWithInternalNames()), []string{"University B"}, append([]string{"M17", "203.0.113"}, names...)},
+		{"the customer's", ForCustomer("backbone", Customer{ID: "uni-a", Name: "University <script>|A", Official: own}, made, sourcesWithInternalNames()), []string{"M17", "203.0.113.4/30 (your link)", "The mitigation ended", "15"}, names},
+		{"another customer's", ForCustomer("backbone", Customer{ID: "uni-b", Name: "University B", Official: own}, made, sourcesWithInternalNames()), []string{"University B"}, append([]string{"M17", "203.0.113"}, names...)},
 	} {
 		for _, f := range []Format{HTML, Markdown, JSON} {
 			t.Run(version.name+" as "+string(f), func(t *testing.T) {
