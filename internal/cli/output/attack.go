@@ -39,7 +39,7 @@ func (p *Printer) Attacks(r *pb.ListAttacksResponse) error {
 	if done, err := p.printIfStructured(r); done {
 		return err
 	}
-	p.printCircuitSummaries(r.GetCircuits())
+	p.printCircuitSummaries(slices.DeleteFunc(slices.Clone(r.GetCircuits()), isEndedIncident))
 	t := &table{
 		head:      []string{"CUSTOMER", "TARGET", "VECTOR", "OFFERED", "MATCHED", "PASSED", "TOTAL LOSS", "LOSS", "SERVICE", "SINCE", "STATUS"},
 		emptyText: "No attack is reported.", wideOnly: []string{"MATCHED", "TOTAL LOSS", "SERVICE"}, optional: []string{"SINCE"}, truncatable: []string{"VECTOR", "CUSTOMER", "STATUS"},

@@ -78,3 +78,13 @@ func TestAttackRowsFit100Columns(t *testing.T) {
 		}
 	}
 }
+
+func TestPastAttacksIncludeFullCircuits(t *testing.T) {
+	circuit := &pb.Incident{Id: "I1", Kind: pb.IncidentKind_INCIDENT_KIND_CIRCUIT, Upstream: "north", Began: stamp(-time.Hour), Ended: stamp(0)}
+	out := renderTable(t, Printer{}, func(p *Printer) error { return p.Attacks(&pb.ListAttacksResponse{Circuits: []*pb.Incident{circuit}}) })
+	for _, want := range []string{"1 incident", "transit north", "circuit full"} {
+		if !strings.Contains(out, want) {
+			t.Errorf("output lacks %q:\n%s", want, out)
+		}
+	}
+}

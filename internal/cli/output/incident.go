@@ -22,27 +22,36 @@ func (p *Printer) printIncidents(all []*pb.Incident) {
 	}
 	for _, in := range all {
 		lasted := "ongoing"
+		victim := in.GetCustomer()
 		outcome := incident.Outcome(in)
+		if incident.IsCircuitIncident(in) {
+			victim = "transit " + in.GetUpstream()
+			outcome = "circuit full"
+		}
 		if in.GetEnded() != nil {
 			lasted = FormatDuration(in.GetEnded().AsTime().Sub(in.GetBegan().AsTime()))
 		} else if in.GetStatus() != "" && in.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK && !in.GetMark().GetNotAnAttack() {
 			outcome = incident.StatusText(in.GetStatus())
 		}
-		t.add(plainCells(in.GetId(), orDash(in.GetCustomer()), orDash(firstAndCount(in.GetTargets())), orDash(firstAndCount(in.GetVectors())),
+		t.add(plainCells(in.GetId(), orDash(victim), orDash(firstAndCount(in.GetTargets())), orDash(firstAndCount(in.GetVectors())),
 			orDash(format.RateIfKnown(in.GetPeakBitsPerSecond())), lasted, outcome)...)
 	}
 	p.Sentence("%s, the latest first:", format.Plural(len(all), "incident"))
 	p.printTable(t)
 }
 
-// printPastAttacks prints the incidents in r. If there are none, as in a response from an older
-// node, it prints the recorded attacks that have ended.
+// printPastAttacks prints the incidents in r, including those of full circuits. A response without a
+// period has only the ongoing circuits, which get no table.
 func (p *Printer) printPastAttacks(r *pb.ListAttacksResponse) {
-	if len(r.GetIncidents()) > 0 {
-		p.printIncidents(r.GetIncidents())
+	if len(r.GetIncidents()) > 0 || slices.ContainsFunc(r.GetCircuits(), isEndedIncident) {
+		all := slices.Concat(r.GetIncidents(), r.GetCircuits())
+		slices.SortStableFunc(all, func(a, b *pb.Incident) int { return cmp.Compare(b.GetId(), a.GetId()) })
+		p.printIncidents(all)
 	}
 	p.warnHistoryGaps(r.GetMissing())
 }
+
+func isEndedIncident(in *pb.Incident) bool { return in.GetEnded() != nil }
 
 // warnHistoryGaps prints each of the clauses as a caution. A clause describes data that is missing
 // from the node's history.
