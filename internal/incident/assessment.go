@@ -33,6 +33,9 @@ func (row *MergedAttack) buildAssessment(v StatusWithReason) *pb.Assessment {
 	if e.Harms && row.State != Awaiting && v.Reason != ApprovalCode {
 		out.Mitigation = formatMitigationID(e.HarmedBy)
 	}
+	if v.Reason == CutOffCode {
+		out.Mitigation = formatMitigationID(row.CutOffBy)
+	}
 	out.Action, out.Advice = row.nextAction(v, out.GetMitigation(), out.GetTarget())
 	row.adviseForFullCircuit(v, out)
 	return out
@@ -85,10 +88,9 @@ func (row *MergedAttack) describeStatus(v StatusWithReason) string {
 	case ReviewCode:
 		return "The detector cannot distinguish this traffic from real users: " + explanation
 	case HeldCode, CostlyCode:
-		if row.CutsOffTargets {
-			return "The attacked addresses are blocked on purpose, and only the others are online: " + explanation + lacking
-		}
 		return "The customer is online: " + explanation + lacking
+	case CutOffCode:
+		return fmt.Sprintf("The target is blocked on purpose: M%d discards all traffic to it", row.CutOffBy) + lacking
 	case RecoveringCode:
 		return "The customer seems to be recovering; the next checks must confirm it"
 	case SettlingCode:
@@ -138,6 +140,8 @@ func (row *MergedAttack) nextAction(v StatusWithReason, mitigation, target strin
 		"tidegate customer traffic " + string(row.Customer)
 	needsNothing := v.Status != NeedsYou && v.Reason != CostlyCode && v.Reason != UnreachedCode
 	switch {
+	case v.Reason == CutOffCode:
+		return "review_rule", "Withdraw the rule as soon as the target may be reached again: tidegate mitigation show " + mitigation
 	case v.Status == Checking && row.Prepared != nil && v.Reason != RecoveringCode:
 		return "start_rule", "If this is an attack, start the prepared rule: tidegate attack show " + target
 	case v.Reason == UnprovenCode:

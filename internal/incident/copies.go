@@ -82,6 +82,7 @@ func (store *Store) storeCopies(update Update) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	all.readings = nil
+	all.dormant = nil // The leader decides which of them continue.
 	all.writes = false
 	if all.copiesFrom != update.From {
 		// The new leader may have missed an update, and gets its contents from this node's history.
@@ -158,7 +159,7 @@ func (store *Store) tickCopies(s *policy.State, now time.Time) {
 			assigned = true
 		}
 		a := t.active[k]
-		if a == nil || (len(a.attacks) == 0 && r.overview.GetQuietSince() != nil) {
+		if a == nil || (len(a.attacks) == 0 && r.overview.GetQuietSince() != nil && t.cutOffBy(a) == 0) {
 			continue
 		}
 		row := t.mostUrgentAttack(r, a)
@@ -179,16 +180,18 @@ func (store *Store) Writes() bool {
 
 // takeOver makes this node the writer of the incidents, unless it is already. The caller must hold
 // all.mu.
-func (all *incidentSet) takeOver() {
+func (all *incidentSet) takeOver(now time.Time) {
 	if all.writes {
 		return
 	}
 	all.writes = true
+	all.writesSince = now
 	all.copiesFrom = ""
 	all.saveCopies()
 	for _, r := range all.open {
 		in := r.overview
 		r.provisional = nil
+		r.takenOver = in.GetEnded() == nil
 		r.share = max(r.share, shareRoutinely)
 		if in.GetNeed() != noNeed {
 			r.needsPersonSince = cmp.Or(r.needsPersonSince, r.lastNeedEventTime())
@@ -211,8 +214,9 @@ func (r *incidentRecord) lastNeedEventTime() time.Time {
 }
 
 // isInherited reports whether the incident was ongoing when an earlier leader last wrote to it.
+// That leader may be this node in an earlier term.
 func (r *incidentRecord) isInherited() bool {
-	return r.interrupted || (r.copied && r.overview.GetEnded() == nil)
+	return r.interrupted || ((r.copied || r.takenOver) && r.overview.GetEnded() == nil)
 }
 
 // awaitsReports reports whether the reports of the incident's attacks may have been lost while the
@@ -238,7 +242,7 @@ func (t *tickPass) bridgeLeaderChange(r *incidentRecord, a *incidentActivity) ti
 		return t.timeSinceLastTick()
 	case gap <= staleUpdateAge:
 		return gap
-	case r.overview.GetQuietSince() == nil && !IsDrill(r.overview):
+	case (r.overview.GetQuietSince() == nil || t.cutOffBy(a) != 0) && !IsDrill(r.overview):
 		addHarmTime(r.overview, t.now, 0, gap)
 	}
 	return 0

@@ -249,3 +249,69 @@ func TestCheckpointDoesNotEndFollowersCopy(t *testing.T) {
 		}
 	}
 }
+
+// TestReelectedLeaderCountsLeaderlessTime checks a manually mitigated attack whose reports expire while
+// the cluster has no leader.
+func TestReelectedLeaderCountsLeaderlessTime(t *testing.T) {
+	t.Parallel()
+	const gap = 20 * time.Minute
+	w := newTestLeader(t)
+	w.report("d", "a", attack.VectorSSDPAmplification, 9, attack.SignalStart, victim)
+	w.write(&decide.StartRequest{
+		Targets: incident.ParsePrefixes([]string{victim}), Vector: attack.VectorSSDPAmplification,
+		Action: attack.Action{Kind: attack.Discard}, Lifetime: time.Hour,
+	})
+	w.runFor(time.Minute)
+	w.Advance(gap)
+	w.now = w.now.Add(gap)
+	for _, leads := range []bool{false, true, true} {
+		w.store.Tick(w.State(), leads, w.now)
+	}
+	if in := onlyIncident(t, w.store); in.GetEnded() != nil || in.GetUnknownFor().AsDuration() != time.Minute+gap {
+		t.Errorf("incident = %v, want it ongoing, and unknown for %s", in, time.Minute+gap)
+	}
+}
+
+// TestIncidentWaitsForItsMitigationAfterDowntime checks a node whose first ticks precede the replay of
+// its raft log.
+func TestIncidentWaitsForItsMitigationAfterDowntime(t *testing.T) {
+	t.Parallel()
+	w := newTestLeader(t)
+	w.report("d", "a", attack.VectorDNSAmplification, 9, attack.SignalStart, victim)
+	w.runFor(time.Minute)
+	w.restartAfter(3 * incident.ResumeWithin)
+	w.store.Tick(policy.NewState(), false, w.now)
+	w.store.Tick(policy.NewState(), true, w.now)
+	w.store.Tick(w.State(), true, w.now)
+	if in := onlyIncident(t, w.store); in.GetEnded() != nil || len(in.GetAttacks()) != 1 {
+		t.Errorf("incident = %v, want it ongoing with its attack", in)
+	}
+}
+
+// TestNewLeaderKeepsCompositionOfThePeak checks that the remains of an attack do not replace the
+// description that an earlier leader has recorded, and that comparable traffic does.
+func TestNewLeaderKeepsCompositionOfThePeak(t *testing.T) {
+	t.Parallel()
+	w := newTestLeader(t)
+	describe := func(rate float64) float64 {
+		victims, _ := w.store.Victims(w.State(), w.now)
+		w.store.SetMeasurement(w.State(), victims[0], incident.Measurement{Description: &pb.AttackSummary{
+			Sampled:     timestamppb.New(w.now),
+			Composition: []*pb.Breakdown{{Dimension: "protocol", Parts: []*pb.TrafficPart{{Value: "udp", BitsPerSecond: rate}}}},
+		}})
+		return onlyIncident(t, w.store).GetAttacks()[0].GetComposition()[0].GetParts()[0].GetBitsPerSecond()
+	}
+	w.report("d", "a", attack.VectorDNSAmplification, 9, attack.SignalStart, victim)
+	w.runFor(incident.Step)
+	describe(9e9)
+	follower := incident.New(incident.Config{})
+	w.share(follower)
+	w.store = follower
+	w.runFor(incident.Step)
+	if got := describe(1e8); got != 9e9 {
+		t.Errorf("after a small sample, the composition has %g bit/s, want 9e9", got)
+	}
+	if got := describe(8e9); got != 8e9 {
+		t.Errorf("after a comparable sample, the composition has %g bit/s, want 8e9", got)
+	}
+}

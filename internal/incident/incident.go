@@ -137,6 +137,8 @@ type incidentRecord struct {
 	provisional *provisionalStatus
 	// copied is true if the record is the leader's copy, and this node has not written to it.
 	copied bool
+	// takenOver is true from this node's election until it first writes to the ongoing incident.
+	takenOver bool
 	// reportsDueBy is the time until which a manual mitigation keeps the incident open without a
 	// report, because the reports were lost while the cluster had no leader.
 	reportsDueBy time.Time
@@ -166,13 +168,14 @@ type incidentSet struct {
 	markedByVictim map[incidentKey][]*incidentRecord
 	// retired holds the incidents that were removed from the map open but have not been saved yet.
 	retired []*incidentRecord
-	// dormant holds saved incidents that were interrupted long ago. The next tick loads those whose
+	// dormant holds saved incidents that were interrupted long ago. Each tick loads those whose
 	// mitigation is still active.
 	dormant     []*pb.Incident
 	groupLeader *pb.Incident // groupLeader is the first incident of the latest group.
 	lastTick    time.Time
 	// writes is true while this node is the leader, and so the one writer of the incidents.
-	writes bool
+	writes      bool
+	writesSince time.Time
 	// copiesFrom names the leader that sent the last update.
 	copiesFrom string
 

@@ -81,6 +81,7 @@ func mergeReports(s *policy.State, members []*Listed) MergedAttack {
 	for _, l := range members {
 		out.Reports = append(out.Reports, l.SignalRecord)
 		out.Detectors = append(out.Detectors, l.Source)
+		out.CutOffBy = cmp.Or(out.CutOffBy, l.CutOffBy)
 		if l.Mitigation != 0 {
 			out.Mitigations = append(out.Mitigations, l.Mitigation)
 		}

@@ -71,9 +71,9 @@ func OutcomeOf(in *pb.Incident) OutcomeKind {
 	switch {
 	case IsDrill(in):
 		return OutcomeDrill
-	case in.GetKind() == kindManual:
+	case in.GetKind() == kindManual && !in.GetCutOff():
 		return OutcomeManual
-	case in.GetMark().GetNotAnAttack():
+	case in.GetMark().GetNotAnAttack() && in.GetKind() != kindManual:
 		return OutcomeFalseAlarm
 	case in.GetKind() == kindHarmless:
 		return OutcomeHarmless
@@ -126,24 +126,27 @@ func TimeToMitigate(in *pb.Incident) (time.Duration, bool) {
 }
 
 // cutsOffTargets reports whether m currently discards all traffic to its targets.
-func (t *tickPass) cutsOffTargets(m *record.Mitigation) bool {
+func (store *Store) cutsOffTargets(m *record.Mitigation) bool {
 	if !m.TakesAll() || !hasActiveRules(m) {
 		return false
 	}
-	_, undelivered := t.store.currentUndelivered().byID[m.ID]
+	_, undelivered := store.currentUndelivered().byID[m.ID]
 	return !undelivered
 }
 
-// isCutOff reports whether a mitigation of an incident currently discards all traffic to its targets.
-func (t *tickPass) isCutOff(a *incidentActivity) bool {
+// cutOffBy returns a mitigation of an incident that currently discards all traffic to its targets, or 0.
+func (t *tickPass) cutOffBy(a *incidentActivity) record.MitigationID {
 	for _, row := range a.attacks {
 		for _, id := range row.Mitigations {
-			if m, ok := t.state.Mitigation(id); ok && t.cutsOffTargets(m) {
-				return true
+			if m, ok := t.state.Mitigation(id); ok && t.store.cutsOffTargets(m) {
+				return id
 			}
 		}
 	}
-	return slices.ContainsFunc(a.mitigations, t.cutsOffTargets)
+	if i := slices.IndexFunc(a.mitigations, t.store.cutsOffTargets); i >= 0 {
+		return a.mitigations[i].ID
+	}
+	return 0
 }
 
 // updateDelivery records whether the incident's first rules have failed to reach a router. The
@@ -179,7 +182,7 @@ func (t *tickPass) updateOutcome(in *pb.Incident, a *incidentActivity, row *Merg
 	elapsed := min(a.elapsed, uncounted)
 	var harmed, unknown time.Duration
 	switch {
-	case t.isCutOff(a):
+	case row.CutOffBy != 0:
 		in.CutOff = true
 		harmed += elapsed
 		in.Back = nil

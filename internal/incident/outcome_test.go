@@ -63,3 +63,49 @@ func TestHarmWithoutPeriodsIsSpreadOverTheIncident(t *testing.T) {
 		}
 	}
 }
+
+// discardEverything starts a manual rule that discards all traffic to victim.
+func (w *testLeader) discardEverything() {
+	w.t.Helper()
+	w.write(&decide.StartRequest{Targets: []netip.Prefix{netip.MustParsePrefix(victim)}, Action: attack.Action{Kind: attack.Discard}, Lifetime: time.Hour})
+}
+
+func TestManualBlackholeBesideAutomaticRuleSetsTheStatus(t *testing.T) {
+	t.Parallel()
+	w := newTestLeader(t)
+	w.report("d", "a", attack.VectorDNSAmplification, 9, attack.SignalStart, victim)
+	w.discardEverything()
+	w.runFor(incident.Step)
+	want := string(incident.CutOffCode)
+	if got := w.store.MergedAttacks(w.State(), "", w.now)[0].Proto(w.State()).GetAssessment(); got.GetReason() != want || got.GetMitigation() != "M2" {
+		t.Errorf("assessment in the attack list = %v, want the reason %s and M2", got, want)
+	}
+	w.report("d", "a", attack.VectorDNSAmplification, 0, attack.SignalEnd, victim)
+	w.runFor(time.Minute)
+	if got := incident.ForDisplay(onlyIncident(t, w.store)); got.GetAssessment().GetReason() != want || got.GetEnded() != nil {
+		t.Errorf("incident after the attack = %v, want it ongoing with the reason %s", got, want)
+	}
+}
+
+// TestOutageCountsOnce checks a discard of everything that begins a minute before the first report,
+// and ends a minute after the attack.
+func TestOutageCountsOnce(t *testing.T) {
+	t.Parallel()
+	w := newTestLeader(t)
+	w.discardEverything()
+	w.runFor(time.Minute)
+	if in := onlyIncident(t, w.store); incident.OutcomeOf(in) != incident.OutcomeOutage || in.GetStatus() != incident.Checking {
+		t.Errorf("without an attack: outcome = %s, status = %s; want outage and checking", incident.Outcome(in), in.GetStatus())
+	}
+	w.report("d", "a", attack.VectorUDPFlood, 9, attack.SignalStart, victim)
+	w.runFor(time.Minute)
+	w.report("d", "a", attack.VectorUDPFlood, 0, attack.SignalEnd, victim)
+	w.runFor(time.Minute)
+	var harmed time.Duration
+	for _, in := range w.store.Snapshot() {
+		harmed += in.GetHarmedFor().AsDuration()
+	}
+	if harmed != 3*time.Minute {
+		t.Errorf("the incidents have %s of harm, want 3m: %v", harmed, w.store.Snapshot())
+	}
+}

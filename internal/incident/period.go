@@ -22,13 +22,32 @@ func FirstReported(in *pb.Incident) time.Time {
 }
 
 // TrafficEnd returns the time at which the traffic of an incident stopped, or nil if the incident is
-// ongoing.
+// ongoing. If a rule discarded all traffic, the incident lasts until the end of that outage.
 func TrafficEnd(in *pb.Incident) *timestamppb.Timestamp {
 	end := trafficEnd(in.GetStatus(), in.GetQuietSince(), in.GetEnded())
 	if end == nil {
 		return nil
 	}
-	return laterTimestamp(end, in.GetBegan()) // The clock may have been set back since the start.
+	end = laterTimestamp(end, in.GetBegan()) // The clock may have been set back since the start.
+	for _, p := range in.GetHarmPeriods() {
+		if in.GetCutOff() && p.GetHarmedFor().AsDuration() > 0 {
+			end = laterTimestamp(end, p.GetUntil())
+		}
+	}
+	return end
+}
+
+// EffectEnd is like TrafficEnd, but includes all time in which the customer was harmed, or may have
+// been, after the traffic had stopped.
+func EffectEnd(in *pb.Incident) *timestamppb.Timestamp {
+	end := TrafficEnd(in)
+	if end == nil {
+		return nil
+	}
+	for _, p := range in.GetHarmPeriods() {
+		end = laterTimestamp(end, p.GetUntil())
+	}
+	return end
 }
 
 // AttackEnd returns the time at which the traffic of one attack stopped, or nil if the attack is

@@ -36,6 +36,7 @@ func (t *tickPass) updateIncident(r *incidentRecord, a *incidentActivity) {
 	r.restored = false
 	r.interrupted = false
 	r.copied = false
+	r.takenOver = false
 	r.dirty = true
 	peakBefore := in.GetPeakBitsPerSecond()
 	if name, ok := ownerName(t.state, inventory.CustomerID(in.GetCustomer())); ok {
@@ -100,6 +101,7 @@ func (t *tickPass) mostUrgentAttack(r *incidentRecord, a *incidentActivity) *Mer
 		return cmp.Or(x.DeriveStatus().compare(y.DeriveStatus()), x.Effect.QuietSince.Compare(y.Effect.QuietSince))
 	})
 	out.Harm = a.harm
+	out.CutOffBy = cmp.Or(out.CutOffBy, t.cutOffBy(a))
 	return &out
 }
 

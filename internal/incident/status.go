@@ -72,8 +72,9 @@ type Status struct {
 	// ActsSince is the time of the mitigation's approval or the start of its current escalation
 	// step, whichever is later.
 	ActsSince time.Time
-	// CutsOffTargets is true if the mitigation drops all traffic to its targets, as a blackhole does.
-	CutsOffTargets bool
+	// CutOffBy is a mitigation that drops all traffic to some of the targets, as a blackhole does, or
+	// 0. It may differ from the field Mitigation.
+	CutOffBy record.MitigationID
 	// ChangeAwaited is true if a change to the mitigation is waiting for approval.
 	ChangeAwaited bool
 	// Undelivered is true if no router had the rules at the last check.
@@ -124,6 +125,12 @@ func (store *Store) Status(s *policy.State, a *SignalRecord) Status {
 	notStopped := out.State == Open || out.State == Awaiting
 	out.Hit = a.Customer != "" && (notStopped || e.Harms)
 	store.addRuleStatus(s, &out)
+	for m := range s.ActiveNear(a.Customer, a.Targets, true) {
+		if store.cutsOffTargets(m) {
+			out.CutOffBy = m.ID
+			break
+		}
+	}
 	return out
 }
 
@@ -153,7 +160,6 @@ func (store *Store) addRuleStatus(s *policy.State, out *Status) {
 	if m, ok := s.Mitigation(out.Mitigation); ok && hasActiveRules(m) && out.State != Observed {
 		out.Acts = true
 		out.ActsSince = store.localTime(slices.MaxFunc([]time.Time{m.ApprovedAt, m.StepSince}, time.Time.Compare))
-		out.CutsOffTargets = m.TakesAll()
 		out.ChangeAwaited = m.Awaits.Kind != ""
 		_, out.Undelivered = store.currentUndelivered().byID[m.ID]
 		out.RoutersMissingRules = store.formatRoutersLackingRules(s, m, out.Effect)

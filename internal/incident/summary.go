@@ -37,12 +37,14 @@ type attackRecord struct {
 	// chartedUntil is the time up to which the chart is final. It is zero while the chart has no
 	// flow samples.
 	chartedUntil time.Time
+	// inherited is true until this leader has described the attack itself.
+	inherited bool
 }
 
 func attackRecordFromSummary(s *pb.AttackSummary) *attackRecord {
 	a := &attackRecord{
 		summary: s, targets: space.Fewest(ParsePrefixes(s.GetAttack().GetTargets())),
-		chart: seriesFromChart(s.GetTraffic(), true), reportedPeak: s.GetAttack().GetBitsPerSecond(),
+		chart: seriesFromChart(s.GetTraffic(), true), reportedPeak: s.GetAttack().GetBitsPerSecond(), inherited: true,
 	}
 	a.setLastSeen(s.GetEnded().AsTime(), s.GetTraffic().GetEstimated())
 	s.Traffic = nil
@@ -252,7 +254,17 @@ func (store *Store) SetMeasurement(s *policy.State, v *Victim, m Measurement) {
 
 // setDescription copies the sampled composition and services from d. If d has no samples, it keeps
 // the earlier ones and updates only the list of missing data.
+//
+// A new leader has not measured the attack's peak, so its samples may show only what is left of the
+// attack. They replace an inherited description only if they have at least half of its traffic.
 func (a *attackRecord) setDescription(d *pb.AttackSummary) {
+	if a.inherited && describedRate(d) < describedRate(a.summary)/2 {
+		if d.GetSampled() == nil {
+			a.summary.Missing = appendUnique(a.summary.GetMissing(), d.GetMissing()...)
+		}
+		return
+	}
+	a.inherited = false
 	a.summary.Missing = slices.Clone(d.GetMissing())
 	if d.GetSampled() != nil {
 		a.summary.Sampled = d.GetSampled()
@@ -260,6 +272,19 @@ func (a *attackRecord) setDescription(d *pb.AttackSummary) {
 		a.summary.Services = d.GetServices()
 		a.summary.UsualBitsPerSecond = d.UsualBitsPerSecond
 	}
+}
+
+// describedRate returns the rate in bit/s of the traffic that a summary's composition describes. A
+// breakdown lists only its largest parts, so the most complete one counts.
+func describedRate(s *pb.AttackSummary) (rate float64) {
+	for _, b := range s.GetComposition() {
+		var sum float64
+		for _, part := range b.GetParts() {
+			sum += part.GetBitsPerSecond()
+		}
+		rate = max(rate, sum)
+	}
+	return rate
 }
 
 // addChartSteps copies sampled rates into the attack's chart. It does not overwrite steps that are

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -70,7 +69,7 @@ func (store *Store) Tick(s *policy.State, leads bool, now time.Time) {
 	t := store.newTickPass(s, now)
 
 	t.mu.Lock()
-	t.takeOver()
+	t.takeOver(now)
 	t.loadDormantIncidents()
 	t.summarizeRecentAttacks()
 	opened := t.rekeyMarkedIncidents(store.Harms())
@@ -92,14 +91,20 @@ func (store *Store) newTickPass(s *policy.State, now time.Time) *tickPass {
 	return &tickPass{store: store, incidentSet: &store.incidents, state: s, now: now, effects: store.Effects(), active: map[incidentKey]*incidentActivity{}}
 }
 
-// loadDormantIncidents loads the incidents that have outlasted a downtime of the nodes.
+// loadDormantIncidents loads the incidents that have outlasted a downtime of the nodes. A node that
+// is catching up with the raft log may not know their mitigations yet, even if it has been elected,
+// so the others are dropped only once it has led for ResumeWithin.
 func (t *tickPass) loadDormantIncidents() {
+	var waiting []*pb.Incident
 	for _, in := range t.dormant {
-		if t.hasActiveMitigation(newIncidentRecord(proto.CloneOf(in))) {
+		brief := &pb.Incident{Customer: in.GetCustomer(), Mitigations: in.GetMitigations(), Ended: in.GetEnded()}
+		if t.hasActiveMitigation(newIncidentRecord(brief)) {
 			t.load(in)
+		} else if !t.writes || t.now.Sub(t.writesSince) < ResumeWithin {
+			waiting = append(waiting, in)
 		}
 	}
-	t.dormant = nil
+	t.dormant = waiting
 }
 
 // retireOldIncidents retires the incidents that can no longer be resumed. An incident whose end nobody
@@ -261,11 +266,13 @@ func (t *tickPass) assignMitigation(m *record.Mitigation) {
 	manual := incidentKey{kind: kindManual, customer: m.Customer}
 	announced := t.store.localTime(cmp.Or(m.ApprovedAt, m.Created))
 	onTargets := func(row *MergedAttack) bool { return impact.Overlap(row.Targets, m.Targets) }
-	if t.open[manual].hasMitigation(m.ID) {
+	// An outage counts in one incident only.
+	isOutageOfAttack := t.open[k].hasMitigation(m.ID) && t.store.cutsOffTargets(m)
+	if t.open[manual].hasMitigation(m.ID) && !isOutageOfAttack {
 		t.getOrAddActivity(manual, t.store.localTime(m.Created)).addMitigation(m)
 	}
 	switch {
-	case t.open[k].hasMitigation(m.ID) && t.cutsOffTargets(m):
+	case isOutageOfAttack:
 		// The outage lasts as long as the rule, even if the attack has ended.
 		t.getOrAddActivity(k, t.store.localTime(AttackStartOf(m))).addMitigation(m)
 	case m.Policy != "":

@@ -14,7 +14,7 @@ import (
 // run make docs after a change.
 const (
 	NeedsYou  = "needs_you" // The customer suffers, or probably does, and tidegate cannot fix it; a transit circuit or your infrastructure is at risk; or an approval is due. Only this status pages.
-	Checking  = "checking"  // The attack or its rule is new, or nothing shows whether the customer is online.
+	Checking  = "checking"  // The attack or its rule is new, nothing shows whether the customer is online, or a rule blocks all traffic to the target.
 	Protected = "protected" // Rules are in force, and probes, port counters or the usual traffic show that the customer is online.
 	Watching  = "watching"  // There is unusual traffic without known harm, or the line is only busy with transfers.
 	Over      = "over"      // The traffic has stopped. Its rule may still be announced.
@@ -31,6 +31,7 @@ const (
 	NoHarmCode     reason.Code = "no_harm"
 	BusyCode       reason.Code = "busy"
 	QuietCode      reason.Code = "quiet"
+	CutOffCode     reason.Code = "cut_off"
 )
 
 // Health is the result of the latest harm check of a customer. It is empty if there is no recent
@@ -65,6 +66,19 @@ type StatusWithReason struct {
 // DeriveStatus derives the status of a current attack from the attack's own fields alone. It is the
 // only source of the status of an ongoing attack or incident. One that has an end is Over.
 func (row *MergedAttack) DeriveStatus() StatusWithReason {
+	v := row.statusFromEvidence()
+	hasProblem := v.Status == NeedsYou || v.Reason == RecoveringCode || v.Reason == UnreachedCode
+	if row.CutOffBy != 0 && !hasProblem {
+		// The target is offline even if the line is clear and the attack has stopped. That is
+		// deliberate, so it does not page.
+		return StatusWithReason{Checking, CutOffCode}
+	}
+	return v
+}
+
+// statusFromEvidence returns the status that follows from the attack's traffic and the state of its
+// customer.
+func (row *MergedAttack) statusFromEvidence() StatusWithReason {
 	e := row.Effect
 	problem := row.unresolvedProblem()
 	switch {

@@ -198,12 +198,12 @@ func conditionAlerts(s *policy.State, store *incident.Store, now time.Time) []Al
 }
 
 // isAlertSuppressed reports whether an attack should have no alert for now, because it has ended,
-// the victim is recovering, or the first evidence is pending. Once the victim was seen online,
-// pending evidence no longer suppresses the alert, which would otherwise resolve and fire again
-// with each inconclusive check.
+// the victim is recovering or blocked on purpose, or the first evidence is pending. Once the victim
+// was seen online, pending evidence no longer suppresses the alert, which would otherwise resolve
+// and fire again with each inconclusive check.
 func isAlertSuppressed(v incident.StatusWithReason, wasOnline bool) bool {
 	awaitsFirstEvidence := v.Reason == incident.SettlingCode && !wasOnline
-	return v.Status == incident.Over || v.Reason == incident.RecoveringCode || awaitsFirstEvidence
+	return v.Status == incident.Over || v.Reason == incident.RecoveringCode || v.Reason == incident.CutOffCode || awaitsFirstEvidence
 }
 
 // victimsSeenOnline returns the victims that have been seen online during their open incident.

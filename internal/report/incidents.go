@@ -63,6 +63,8 @@ type Incident struct {
 
 	kind     incident.OutcomeKind
 	hadRules bool
+	manual   bool // true for a manual rule without a reported attack
+	cutOff   bool // true if a rule discarded all traffic to its targets
 	// falseAlarms is the number of false alarms that the incident had in addition to its real
 	// attacks.
 	falseAlarms int
@@ -85,6 +87,8 @@ func incidentOf(in *pb.Incident) Incident {
 		kind:        kind,
 		Status:      in.GetStatus(),
 		hadRules:    incident.HadRules(in),
+		manual:      in.GetKind() == pb.IncidentKind_INCIDENT_KIND_MANUAL,
+		cutOff:      in.GetCutOff(),
 		Mitigations: in.GetMitigations(),
 	}
 	for _, v := range in.GetVectors() {

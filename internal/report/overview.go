@@ -22,7 +22,8 @@ const (
 )
 
 // Overview is the first page of a report on a period. False alarms, exceptions, manual rules and
-// drills have their own counts, and are excluded from the other statistics.
+// drills have their own counts, and are excluded from the other statistics. Only their outages count
+// as harm.
 type Overview struct {
 	Harm Harm `json:"harm"`
 	// Previous is the harm of the preceding period. It is nil if there is no complete history of
@@ -38,6 +39,8 @@ type Overview struct {
 	Observed int `json:"in_observe_mode"`
 	// Outages is the number of incidents in which a mitigation discarded all traffic to its targets.
 	Outages int `json:"outages"`
+	// OutagesWithoutAttack is the number of manual rules and false alarms that did the same.
+	OutagesWithoutAttack int `json:"outages_without_attack"`
 	// BeganEarlier is the number of incidents that were already ongoing when the period began.
 	BeganEarlier         int `json:"began_earlier"`
 	FalseAlarms          int `json:"false_alarms"`
@@ -110,10 +113,19 @@ func overviewOf(all []Incident, from, to time.Time) *Overview {
 	vectors := groupsByKey{}
 	attacks := []Incident{}
 	var delays []float64
+	var outageMinutes float64
 	for _, in := range all {
 		o.FalseAlarms += in.falseAlarms
 		o.FalseAlarmsWithRules += in.falseAlarms
-		switch in.kind {
+		kind := in.kind
+		if in.manual {
+			kind = incident.OutcomeManual // Even if its outcome is an outage, it is no attack.
+		}
+		if in.cutOff && (kind == incident.OutcomeManual || kind == incident.OutcomeFalseAlarm) {
+			o.OutagesWithoutAttack++
+			outageMinutes += orZero(in.HarmMinutes)
+		}
+		switch kind {
 		case incident.OutcomeManual:
 			o.ManualRules++
 			continue
@@ -156,6 +168,7 @@ func overviewOf(all []Incident, from, to time.Time) *Overview {
 	}
 	o.Incidents = len(attacks)
 	o.Harm = sumIncidentHarm(attacks, incident.Period{From: from, Until: to})
+	o.Harm.Minutes += outageMinutes
 	if len(delays) > 0 {
 		o.MedianSecondsToMitigate = median(delays)
 		o.LongestSecondsToMitigate = new(slices.Max(delays))
@@ -196,6 +209,9 @@ func (o *Overview) Notes() string {
 	}
 	if o.Outages > 0 {
 		notes = append(notes, "In "+format.Plural(o.Outages, "incident")+" all traffic to the targets was discarded, which counts as harm and not as mitigated.")
+	}
+	if o.OutagesWithoutAttack > 0 {
+		notes = append(notes, "The harm includes "+format.Plural(o.OutagesWithoutAttack, "outage")+" in which a manual rule or a false alarm discarded all traffic to its targets.")
 	}
 	if o.Harm.Unrecorded > 0 {
 		notes = append(notes, "Harm was not recorded for "+format.Plural(o.Harm.Unrecorded, "older incident")+", whose duration counts as unknown.")

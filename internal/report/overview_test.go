@@ -191,3 +191,20 @@ func TestOverviewCountsMigratedIncidentsButNotExemptTraffic(t *testing.T) {
 		t.Errorf("Write(Markdown): want \"1 event under an exception\" and no \"Time to mitigate:\", got error %v and:\n%s", err, &b)
 	}
 }
+
+// TestOutageWithoutAttackCountsAsHarm has a manual rule and a false alarm that discarded everything
+// for a minute each, and a false alarm that did not.
+func TestOutageWithoutAttackCountsAsHarm(t *testing.T) {
+	minute := func() *pb.Incident { return harmedDuring("I1", november(2, 0), november(2, 60)) }
+	manual, marked, narrow := minute(), minute(), minute()
+	manual.Kind = pb.IncidentKind_INCIDENT_KIND_MANUAL
+	manual.CutOff = true
+	marked.Mark = &pb.IncidentMark{NotAnAttack: true}
+	marked.CutOff = true
+	narrow.Mark = marked.GetMark()
+	r := overviewFor(t, manual, marked, narrow)
+	if o := r.Overview; o.Harm.Minutes != 2 || o.OutagesWithoutAttack != 2 || o.Incidents != 0 || o.ManualRules != 1 || o.FalseAlarms != 2 {
+		t.Errorf("overview = %+v, want 2 outages with 2 minutes of harm, 1 manual rule, 2 false alarms and no attack", o)
+	}
+	checkInOrder(t, r, Markdown, "The harm includes 2 outages")
+}

@@ -335,3 +335,33 @@ func TestSparselySampledAttackEndsWithItsTraffic(t *testing.T) {
 		w.waitAndCheckStatus(30*time.Second, incident.Over)
 	})
 }
+
+// TestBlackholeIsCheckingWithoutPage checks that a discard of everything keeps its incident ongoing
+// after the flood, also without flow samples, and that the incident ends with the rule.
+func TestBlackholeIsCheckingWithoutPage(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := leaderWithCapacity(t, 10)
+		check := func(after time.Duration) {
+			t.Helper()
+			in := w.waitAndCheckStatus(after, incident.Checking)
+			if in.GetAssessment().GetReason() != string(incident.CutOffCode) || in.GetHarm() != nil || in.GetPagedFor() != 0 {
+				t.Fatalf("assessment = %v, harm = %v, paged for %s; want cut_off, no finding and no page", in.GetAssessment(), in.GetHarm(), in.GetPagedFor())
+			}
+		}
+		w.floodAndReport(spoofedFlood(2))
+		w.write(&decide.StartRequest{Targets: []netip.Prefix{netip.MustParsePrefix(host)}, Action: discard, AtOnce: "test", Lifetime: time.Hour})
+		check(time.Minute)
+		w.setFlood()
+		check(2 * time.Minute)
+		w.withLock(func() { w.storeError = errors.New("connection refused") })
+		check(5 * time.Minute)
+		w.withLock(func() { w.storeError = nil })
+		check(time.Minute)
+
+		withdrawn := time.Now()
+		w.write(&decide.WithdrawRequest{ID: 1})
+		if end := w.waitAndCheckStatus(time.Minute, incident.Over).GetEnded().AsTime(); end.Sub(withdrawn).Abs() > incident.Step {
+			t.Errorf("the incident ended at %v, want the withdrawal at %v", end, withdrawn)
+		}
+	})
+}

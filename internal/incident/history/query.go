@@ -34,8 +34,8 @@ type Filter struct {
 }
 
 // overlapsPeriod reports whether an incident or attack overlaps the filter's period. The argument
-// ended is the end of its traffic, and closed is the end of its record. A filter by mitigation uses
-// the end of the record, because a mitigation may have started after the traffic ended.
+// ended is the end of its traffic and harm, and closed is the end of its record. A filter by mitigation
+// uses the end of the record, because a mitigation may have started after the traffic ended.
 func (f *Filter) overlapsPeriod(began, ended, closed *timestamppb.Timestamp) bool {
 	if f.Mitigation != "" {
 		ended = closed
@@ -63,11 +63,7 @@ func (f *Filter) matchesIncident(in *pb.Incident) bool {
 	if isDuplicate(in) || hidden || !fieldsMatch {
 		return false
 	}
-	end := incident.TrafficEnd(in)
-	if in.GetCutOff() {
-		end = in.GetEnded() // The outage may outlast the traffic.
-	}
-	return f.overlapsPeriod(in.GetBegan(), end, in.GetEnded()) && f.matchesAnyTarget(in.GetTargets())
+	return f.overlapsPeriod(in.GetBegan(), incident.EffectEnd(in), in.GetEnded()) && f.matchesAnyTarget(in.GetTargets())
 }
 
 // SelectsAttack reports whether an attack matches the filter's customer, mitigation, period and

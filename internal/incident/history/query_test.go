@@ -21,3 +21,17 @@ func TestFilterSinceComparesEndOfTraffic(t *testing.T) {
 		}
 	}
 }
+
+func TestFilterSinceIncludesHarmAfterTheTraffic(t *testing.T) {
+	stopped := time.Unix(1_800_000_000, 0)
+	recovered := stopped.Add(10 * time.Minute)
+	in := &pb.Incident{
+		QuietSince: timestamppb.New(stopped), Ended: timestamppb.New(stopped.Add(time.Hour)),
+		HarmPeriods: []*pb.HarmPeriod{{From: timestamppb.New(stopped), Until: timestamppb.New(recovered)}},
+	}
+	for since, want := range map[time.Time]bool{recovered.Add(-time.Minute): true, recovered.Add(time.Minute): false} {
+		if got := (&Filter{Since: since}).matchesIncident(in); got != want {
+			t.Errorf("since %v: matchesIncident() = %v, want %v", since, got, want)
+		}
+	}
+}

@@ -1438,7 +1438,7 @@ type Assessment struct {
 	//   - needs_you: approval, harmed, harms, unverified, unreached, gets_through, transit_full,
 	//     no_rule or review
 	//   - protected: held or costly
-	//   - checking: recovering, settling, unreached or no_evidence
+	//   - checking: recovering, settling, unreached, cut_off or no_evidence
 	//   - watching: no_harm, busy or excepted
 	//   - over: quiet
 	Reason string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
