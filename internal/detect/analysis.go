@@ -494,7 +494,7 @@ func (a *analysis) updateAttack(attack *attackState, g victimGroup, r signature.
 		}
 	}
 	if attack == nil {
-		id := fmt.Sprintf("flows-%s-%d-%04x", g.targets[0].Addr(), a.network.now.Unix(), a.customer.anomaly.attackIDs.Uint32N(1<<16))
+		id := fmt.Sprintf("%s%s-%d-%04x", policyattack.BuiltInPrefix, g.targets[0].Addr(), a.network.now.Unix(), a.customer.anomaly.attackIDs.Uint32N(1<<16))
 		attack = newAttackState(id, g.link)
 		a.customer.attacks = append(a.customer.attacks, attack)
 		a.customer.anomaly.reported = true

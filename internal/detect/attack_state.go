@@ -82,9 +82,9 @@ type attackState struct {
 
 	// moves counts how often the attack has moved on to new victims.
 	moves int
-	// mayBeOffloaded is true once a transit circuit has been full during the attack. A provider may
-	// then apply its rules, so that the flood vanishes from the samples although it continues.
-	mayBeOffloaded bool
+	// filledTransit is true once the attack has helped to fill a transit circuit. A provider may then
+	// apply its rules, so that the flood vanishes from the samples although it continues.
+	filledTransit bool
 	// evaded is true if the attack has changed before in a way that made its rules miss it.
 	evaded bool
 	// outrunsFor is the number of seconds for which an outage that such a change has caused is

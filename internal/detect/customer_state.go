@@ -97,6 +97,11 @@ func (d *Detector) updateMeters(s *customerState, elapsed float64) {
 	for _, a := range s.attacks {
 		d.watchDiscards(s, a, elapsed)
 	}
+	for _, h := range s.held {
+		for _, w := range h.watches {
+			d.countRequests(s, w)
+		}
+	}
 	surging := s.anomaly != nil && (s.anomaly.triggeredAt == s.anomaly.age || s.hasRateLimit())
 	s.port.countSamples(s.zones, elapsed, surging)
 }

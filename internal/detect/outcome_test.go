@@ -222,19 +222,23 @@ func TestRefusedExtensionIsNoMove(t *testing.T) {
 
 // TestDNSAnswersAreDiscardedOnlyIfTheyDoHarm checks DNS answers of normal size, whose queries are
 // missing from the outbound samples or beside which the usual traffic ends. They may belong to a survey,
-// so they get a discard only if they do not fit the line.
+// so they get a discard only if they do not fit the line. That doubt does not extend to other ports.
 func TestDNSAnswersAreDiscardedOnlyIfTheyDoHarm(t *testing.T) {
-	answers := sim.Stream{PPS: 290e3, Protocol: 17, From: sim.Values{{53}}, Size: sim.Values{{600, 700}}}
 	for name, tt := range map[string]struct {
-		capacity                         float64
-		outbound, usualEnds, wantDiscard bool
+		capacity                              float64
+		tcp, outbound, usualEnds, wantDiscard bool
 	}{
+		"TCP and a drop, with room":  {capacity: 10e9, tcp: true, usualEnds: true, wantDiscard: true},
 		"no queries, with room":      {capacity: 10e9, outbound: true},
 		"no queries, on a full line": {capacity: 1e9, outbound: true, wantDiscard: true},
 		"a drop, with room":          {capacity: 10e9, usualEnds: true},
 		"a drop, on a full line":     {capacity: 1e9, usualEnds: true, wantDiscard: true},
 	} {
 		t.Run(name, func(t *testing.T) {
+			answers := sim.Stream{PPS: 290e3, Protocol: 17, From: sim.Values{{53}}, Size: sim.Values{{600, 700}}}
+			if tt.tcp {
+				answers = sim.Stream{PPS: answers.PPS, Protocol: 6, From: sim.Values{{25}}, Size: answers.Size, Flags: sim.Values{{16}}}
+			}
 			w := newSimulation(t, "{}")
 			w.SetCustomers([]Customer{{ID: "office", Prefixes: customers[0].Prefixes, Capacity: tt.capacity}})
 			w.usual = []sim.Stream{downloads(), visitors()}

@@ -281,6 +281,9 @@ const (
 	// starvationTime is how long new traffic must starve the reference traffic before it is limited
 	// whoever sends it. Throughput tests are shorter, and a longer time prolongs the outage.
 	starvationTime = 30 // seconds; Assumed
+	// minDownloadSamples is the number of sampled packets from which a flow counts as a download.
+	// A short connection is rarely sampled more than once.
+	minDownloadSamples = 4 // packets; Assumed
 	// generalDropShare is the rate below which the services other than the largest one confirm its
 	// starvation. They have few samples, so it is well below congestion.FallenShare.
 	generalDropShare = 0.6 // share of the reference; Assumed

@@ -157,6 +157,7 @@ func (d *Detector) Save(file string) error {
 func (d *Detector) SaveBaselines(file string) error {
 	s := d.snapshot()
 	s.Attacks = nil
+	s.Held = nil
 	s.Mitigated = nil
 	s.Leaving = map[string]float64{}
 	for _, c := range s.Customers {

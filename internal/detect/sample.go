@@ -96,6 +96,15 @@ func (s *sample) source() netip.Addr {
 
 func (s *sample) destination() netip.Addr { return netip.AddrFrom16(s.Dst).Unmap() }
 
+// flowID identifies a flow by its 5-tuple.
+type flowID struct {
+	source, destination         [16]byte
+	sourcePort, destinationPort uint16
+	protocol                    uint8
+}
+
+func (s *sample) flow() flowID { return flowID{s.Src, s.Dst, s.SrcPort, s.DstPort, s.Protocol} }
+
 // volume returns the total bits and packets that the sample represents. Divide it by a duration to
 // get a rate.
 func (s *sample) volume() signature.Rate {

@@ -2,6 +2,7 @@ package detect
 
 import (
 	"cmp"
+	"maps"
 
 	"github.com/tidegate/tidegate/internal/line/congestion"
 	"github.com/tidegate/tidegate/internal/traffic/signature"
@@ -54,6 +55,11 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 
 	recent := a.window(max(seconds/2, ref.maxSpan))
 	silent := ref.silentLargeSenders(recent)
+	if !measured && a.loadFitsLine(carriedLoad) {
+		// Nothing else suggests congestion, so other traffic from a server must not make its finished
+		// download count as starved.
+		maps.Copy(silent, ref.finishedDownloadSenders(recent))
+	}
 	isOpen := openConnectionFilter(recent, silent, mayStall)
 	large := ref.largeSenders()
 	trendOf := func(selected func(*sample) bool) trend {
@@ -79,10 +85,8 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 	users := trendOf(func(x *sample) bool { return !large[x.Src] || x.service() != largest })
 	manyAffected := mayStall || affectsManyUsers(all, users)
 
-	small := trendOf(func(x *sample) bool { return !large[x.Src] })
-
 	switch {
-	case !a.largeNewLoadContinues(all), !measured && a.onlyDownloadsFell(small, carriedLoad):
+	case !a.largeNewLoadContinues(all):
 		return congestion.NotStarved, 0
 	case explained && general && manyAffected && all.isSeverelyStarved():
 		level = congestion.Choked
@@ -94,14 +98,39 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 	return level, data.remainingShare
 }
 
-// onlyDownloadsFell reports whether the load fits the line and the reference's small senders, whose
-// trend is given, have kept their rate. Samples cannot tell a starved download from a finished one
-// whose server still sends a little, such as a web page, but congestion slows the other senders too.
-func (a *analysis) onlyDownloadsFell(small trend, carriedLoad float64) bool {
+// loadFitsLine reports whether the load leaves room on a line of the stated or assumed capacity.
+func (a *analysis) loadFitsLine(carriedLoad float64) bool {
 	s := a.customer
 	capacity := cmp.Or(s.capacityForCarriedLoad(carriedLoad), congestion.AssumedCapacity)
-	fitsLine := s.anomaly.load.passing.WireBits() < congestion.NearlyFull*capacity
-	return fitsLine && small.measured && !small.probablyFallen
+	return s.anomaly.load.passing.WireBits() < congestion.NearlyFull*capacity
+}
+
+// finishedDownloadSenders returns the reference's large senders that had long flows, none of which
+// continues its download in the window. A starved download keeps its flow and the size of its
+// segments, whereas a web page from the same server has another flow or shorter packets.
+func (ref *referenceTraffic) finishedDownloadSenders(w sampleWindow) map[[16]byte]bool {
+	type totals struct{ packets, octets int }
+	large := ref.largeSenders()
+	flows := map[flowID]totals{}
+	for _, x := range ref.responsive.Samples {
+		if large[x.Src] {
+			sum := flows[x.flow()]
+			flows[x.flow()] = totals{sum.packets + int(x.Count), sum.octets + int(x.Count)*int(x.Length)}
+		}
+	}
+	finished := map[[16]byte]bool{}
+	for flow, sum := range flows {
+		if sum.packets >= minDownloadSamples {
+			finished[flow.source] = true
+		}
+	}
+	for _, x := range w.Samples {
+		// A record of several packets shows only their mean length.
+		if sum, known := flows[x.flow()]; known && (x.Count > 1 || int(x.Length) >= sum.octets/max(sum.packets, 1)) {
+			delete(finished, x.Src)
+		}
+	}
+	return finished
 }
 
 // largeNewLoadContinues reports whether the new traffic exceeds the reference traffic and has not

@@ -205,24 +205,40 @@ func TestFinishedDownloadsDoNotCountAsUsers(t *testing.T) {
 	}
 }
 
-// TestFinishedDownloadsWithSomeTrafficAreNotStarved checks a new download on a line with room. The
-// earlier downloads finish at the same time, but their servers still send a little, and web pages keep
-// their rate. It must not be reported, although it lacks the PSH flag.
-func TestFinishedDownloadsWithSomeTrafficAreNotStarved(t *testing.T) {
-	pages := downloads()
-	pages.PPS = 6e3
-	pages.Size = sim.Values{{400, 1500}}
-	large := downloads()
-	large.PPS = 10e3
-	large.Crowd = 19
-	large.Sources = 3
-	large.Flows = 3
-	update := sim.Stream{PPS: 45e3, Protocol: 6, From: sim.Values{{80}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: 3, Sources: 1, Flows: 1}
-	w := newSimulation(t, "{}")
-	w.usual = []sim.Stream{pages, large}
-	w.play(100, host)
-	w.usual[1].PPS = 800
-	wantNoReports(t, w.play(60, prefix("10.1.2.77/32"), update))
+// TestOnlyContinuingDownloadsAreStarved checks a new transfer without the PSH flag that fits the
+// assumed capacity, while web pages keep their rate. It must get a limit if the earlier downloads go
+// on at a trickle, but no report if they have finished and their servers send something else.
+func TestOnlyContinuingDownloadsAreStarved(t *testing.T) {
+	for name, tt := range map[string]struct {
+		flows     uint64
+		size      sim.Values
+		wantLimit bool
+	}{
+		"starved downloads":             {flows: 3, size: sim.Values{{1500}}, wantLimit: true},
+		"pages on new connections":      {size: sim.Values{{1500}}},
+		"pages on the same connections": {flows: 3, size: sim.Values{{400, 1400}}},
+	} {
+		pages := downloads()
+		pages.PPS = 6e3
+		pages.Size = sim.Values{{400, 1500}}
+		large := downloads()
+		large.PPS = 10e3
+		large.Crowd = 19
+		large.Sources = 3
+		large.Flows = 3
+		update := sim.Stream{PPS: 45e3, Protocol: 6, From: sim.Values{{80}}, Size: sim.Values{{1500}}, Flags: sim.Values{{16}}, Crowd: 3, Sources: 1, Flows: 1}
+		w := newSimulation(t, "{}")
+		w.usual = []sim.Stream{pages, large}
+		w.play(100, host)
+		large.PPS = 800
+		large.Flows = tt.flows
+		large.Size = tt.size
+		w.usual[1] = large
+		reports := w.play(60, prefix("10.1.2.77/32"), update)
+		if limited := w.customerStates[0].isRateLimited(); limited != tt.wantLimit || (!limited && len(reports) > 0) {
+			t.Errorf("%s: limited = %v after %d reports, want %v and no report without a limit", name, limited, len(reports), tt.wantLimit)
+		}
+	}
 }
 
 // TestSlowedDownloadsAloneAreNoStarvation checks 40 new connections beside which two downloads fall

@@ -41,6 +41,7 @@ type savedState struct {
 	Exporters []exporter
 	Mitigated map[string]bool
 	Attacks   []savedAttack
+	Held      []savedHeldDiscards
 	LastSeen  map[string]time.Time // keyed by customer ID
 	Lines     map[string]savedLine // keyed by customer ID
 	Shared    []savedServices
@@ -126,6 +127,9 @@ type savedAttack struct {
 	Search congestion.Search
 	// ProvenCapacity is harmHistory.provenCapacity, which cannot be measured again under rules.
 	ProvenCapacity float64
+	// FilledTransit is attackState.filledTransit. It is valid only if TransitKnown is true, which it is
+	// not in the files of earlier builds.
+	FilledTransit, TransitKnown bool
 }
 
 // snapshot returns the detector's state in a form that another goroutine can save while detection
@@ -158,6 +162,9 @@ func (d *Detector) snapshot() *savedState {
 	for _, site := range d.customerStates {
 		s.Lines[site.ID] = savedLine{site.peak, site.measuredCapacity}
 		s.LastSeen[site.ID] = site.lastSeen
+		for _, h := range site.held {
+			s.Held = append(s.Held, savedHeldDiscards{End: h.end, HeldFor: h.heldFor})
+		}
 		for _, a := range site.attacks {
 			saved := savedAttack{ID: a.id, Targets: a.targets, Link: a.link, Exporters: slices.Collect(maps.Keys(a.exporters))}
 			saved.Demoted = slices.Clone(a.demoted)
@@ -165,6 +172,8 @@ func (d *Detector) snapshot() *savedState {
 			saved.Capacity = site.anomaly.search.Bits
 			saved.Search = site.anomaly.search
 			saved.ProvenCapacity = site.anomaly.provenCapacity
+			saved.FilledTransit = a.filledTransit
+			saved.TransitKnown = true
 			for _, p := range a.signals {
 				if p != nil {
 					saved.Parts = append(saved.Parts, p.AttackUpdate)
@@ -291,6 +300,9 @@ func (d *Detector) restore(s *savedState) {
 	for _, saved := range s.Attacks {
 		d.restoreAttack(saved, s.Mitigated)
 	}
+	for _, saved := range s.Held {
+		d.restoreHeldDiscards(saved)
+	}
 }
 
 // restoreAttack resumes a saved attack. Until samples confirm the attack, it only renews its
@@ -327,5 +339,12 @@ func (d *Detector) restoreAttack(saved savedAttack, mitigated map[string]bool) {
 	}
 	if owner := d.reassignAttack(a); owner != nil {
 		owner.anomaly.resumeSearch(&saved)
+		a.filledTransit = saved.FilledTransit
+		if !saved.TransitKnown {
+			a.filledTransit = slices.ContainsFunc(d.transits, func(t *transit) bool {
+				_, victim := t.victims[owner.ID]
+				return victim
+			})
+		}
 	}
 }

@@ -26,6 +26,7 @@ const (
 	newServiceFault               // the rule matches recurring flows although its flood has stopped
 	floodOverFault                // the rule is wide, and its flood has stopped
 	floodUnseenFault              // the rule is wide, and its flood has stopped or is hidden
+	floodWeakFault                // the rule is wide, and its flood continues at a much lower rate
 )
 
 // String returns the explanation that operators see.
@@ -41,6 +42,8 @@ func (f discardFault) String() string {
 		return "the flood has stopped, and the rule is wide enough to match real connections"
 	case floodUnseenFault:
 		return "the flood is no longer sampled, and the rule is wide enough to match real connections"
+	case floodWeakFault:
+		return "the flood has weakened, and the rule is wide enough to match real connections"
 	default:
 		return "no fault"
 	}
@@ -245,7 +248,7 @@ func (a *analysis) demoteToRateLimit(attack *attackState, kind int, matches []fl
 	}
 
 	cause := lifecycle.Faulty
-	if fault == recurringFault || fault == floodUnseenFault {
+	if fault == recurringFault || fault == floodUnseenFault || fault == floodWeakFault {
 		cause = lifecycle.Replaced // The flood may be running, and no harm was measured.
 	}
 	if kind == signatureSignal {

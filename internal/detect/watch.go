@@ -21,13 +21,18 @@ type discardWatch struct {
 	matched, peak signature.Rate
 	// visible is true once the exporters have sampled the attack despite its rules.
 	visible bool
-	// unseenFor is the time since the flood was last seen. quietFor is the part of it in which the
-	// attack's exporters delivered flows.
+	// unseenFor is the time since the flood was last seen at a harmful rate. quietFor is the time
+	// since it was seen at all, counted while the attack's exporters delivered flows.
 	unseenFor, quietFor float64
+	// weakened is true if the flood has continued at a lower rate during unseenFor.
+	weakened bool
 	// longestSpan is the longest span of the flood's samples.
 	longestSpan float64
 	// afterFlood holds matched samples of flows that began after the flood was last seen.
 	afterFlood sampleWindow
+	// requested has the serverFlow of each sample in afterFlood as a key. Its value is true once the
+	// target has been seen to send a request to that server.
+	requested map[flowID]bool
 	// examined is the number of those samples that have been searched for legitimate flows.
 	examined int
 	// fault is the reason why the discard must not stay, if there is one.
@@ -42,12 +47,42 @@ func (w *discardWatch) countSample(s *sample, r signature.Rate) {
 		w.longestSpan = max(w.longestSpan, min(float64(s.span), typicalActiveTimeout))
 	case float64(s.span) < w.unseenFor && len(w.afterFlood.Samples) < maxWatchedSamples:
 		w.afterFlood.Samples = append(w.afterFlood.Samples, *s)
+		if w.requested == nil {
+			w.requested = map[flowID]bool{}
+		}
+		if _, known := w.requested[serverFlow(s.flow())]; !known {
+			w.requested[serverFlow(s.flow())] = false
+		}
+	}
+}
+
+// serverFlow returns a flow from a server without the client's port, which may change with each
+// request.
+func serverFlow(f flowID) flowID {
+	f.destinationPort = 0
+	return f
+}
+
+// countRequests marks the flows of a watch to whose servers the customer has sent packets in this
+// tick. Packets to other customers do not count, because the forged requests to reflectors among
+// them are sampled too.
+func (d *Detector) countRequests(s *customerState, w *discardWatch) {
+	if len(w.requested) == 0 {
+		return
+	}
+	for i := range s.outbound {
+		x := &s.outbound[i]
+		response := flowID{source: x.Dst, destination: x.Src, sourcePort: x.DstPort, protocol: x.Protocol}
+		if _, answered := w.requested[response]; answered {
+			_, toCustomer := d.allocations.Lookup(x.destination())
+			w.requested[response] = !toCustomer
+		}
 	}
 }
 
 // findsLegitimateFlows advances the pause by one tick, and reports whether the samples since the
-// flood show legitimate flows.
-func (w *discardWatch) findsLegitimateFlows(elapsed float64, targets []netip.Prefix) bool {
+// flood show legitimate flows. The argument declared holds the customer's declared services.
+func (w *discardWatch) findsLegitimateFlows(elapsed float64, targets []netip.Prefix, declared []flowspec.Match) bool {
 	w.unseenFor += elapsed
 	w.afterFlood.Seconds += elapsed
 	n := len(w.afterFlood.Samples)
@@ -55,7 +90,10 @@ func (w *discardWatch) findsLegitimateFlows(elapsed float64, targets []netip.Pre
 	found := false
 	if full || float64(n) > significantGrowth*float64(w.examined) {
 		w.examined = n
-		found = signature.HasLegitimateFlows(w.afterFlood.sentTo(targets))
+		found = signature.HasLegitimateFlows(w.afterFlood.sentTo(targets), func(x *signature.Sample) bool {
+			response := flowID{source: x.Src.As16(), destination: x.Dst.As16(), sourcePort: x.SrcPort, protocol: x.Protocol}
+			return w.requested[response] || slices.ContainsFunc(declared, func(m flowspec.Match) bool { return x.MayMatch(&m) })
+		})
 	}
 	if full || w.afterFlood.Seconds > longestWindow {
 		w.dropSamples()
@@ -65,6 +103,7 @@ func (w *discardWatch) findsLegitimateFlows(elapsed float64, targets []netip.Pre
 
 func (w *discardWatch) dropSamples() {
 	w.afterFlood = sampleWindow{}
+	w.requested = nil
 	w.examined = 0
 }
 
@@ -87,8 +126,8 @@ func (p *attackSignal) syncWatches() {
 func (d *Detector) watchDiscards(s *customerState, a *attackState, elapsed float64) {
 	p := a.signals[signatureSignal]
 	restored := p != nil && p.life.Phase == lifecycle.Restored
-	// The state file does not say whether a transit circuit was full before the restart.
-	a.mayBeOffloaded = a.mayBeOffloaded || d.anyTransitFull() || (restored && len(d.transits) > 0)
+	isRunning := func(p *attackSignal) bool { return p != nil && p.life.UnseenFor == 0 }
+	a.filledTransit = a.filledTransit || (d.fillsTransit(s) && slices.ContainsFunc(a.signals[:], isRunning))
 	if !p.affectsLine(a.link) || (restored && !p.isMitigated()) {
 		return
 	}
@@ -102,20 +141,32 @@ func (d *Detector) watchDiscards(s *customerState, a *attackState, elapsed float
 		if continues && p.life.UnseenFor == 0 {
 			w.unseenFor = 0
 			w.quietFor = 0
+			w.weakened = false
 			w.fault = noFault
 			w.dropSamples()
 			continue
 		}
-		if delivering {
+		if w.unseenFor == 0 {
+			// The average restarts, so that its decay is not taken for a weaker flood.
+			w.matched = signature.Rate{}
+			continues = false
+		}
+		if continues {
+			w.weakened = true
+			w.quietFor = 0
+		} else if delivering {
 			w.quietFor += elapsed
 		}
+		d.countRequests(s, w)
 		// The records of a running flood may be this far apart.
 		gap := max(w.longestSpan, exportPause)
 		mayBeHidden := p.isMitigated() && !w.visible
 		switch {
-		case w.findsLegitimateFlows(elapsed, a.targets):
+		case w.findsLegitimateFlows(elapsed, a.targets, s.Services):
 			w.fault = newServiceFault
-		case !w.wide || a.mayBeOffloaded || w.fault != noFault:
+		case !w.wide || a.filledTransit || w.fault != noFault:
+		case continues && w.unseenFor > lifecycle.CostlyEndAfter+gap:
+			w.fault = floodWeakFault
 		case !mayBeHidden && w.quietFor > lifecycle.CostlyEndAfter+gap:
 			w.fault = floodOverFault
 		case p.isMitigated() && w.unseenFor > lifecycle.CostlyHiddenEndAfter+gap:
@@ -154,7 +205,7 @@ func (a *analysis) removeOutlivedDiscards(attack *attackState) {
 	for _, w := range slices.Clone(p.watches) {
 		switch {
 		case w.fault == noFault:
-		case w.fault == floodOverFault, w.fault == newServiceFault && w.wide && w.visible:
+		case w.fault == floodOverFault, w.fault == newServiceFault && w.wide && w.visible && !w.weakened:
 			attack.removeSignature(w.match, lifecycle.Faulty, w.fault.String())
 		default:
 			a.demoteToRateLimit(attack, signatureSignal, []flowspec.Match{w.match}, w.fault)
@@ -178,6 +229,25 @@ func (s *customerState) watchHoldDown(p *attackSignal) {
 	s.held = append(s.held[max(len(s.held)+1-maxHeldSignals, 0):], &heldDiscards{end: p.finalUpdate(lifecycle.End), watches: p.watches})
 }
 
+// savedHeldDiscards is the form of heldDiscards in the state file.
+type savedHeldDiscards struct {
+	End     AttackUpdate
+	HeldFor float64 // seconds
+}
+
+// restoreHeldDiscards resumes the watch over the discards of an ended signal.
+func (d *Detector) restoreHeldDiscards(saved savedHeldDiscards) {
+	i := slices.IndexFunc(d.customerStates, func(s *customerState) bool { return s.ID == saved.End.Customer })
+	if i < 0 {
+		return
+	}
+	h := &heldDiscards{end: saved.End, heldFor: saved.HeldFor}
+	for _, s := range saved.End.Result.Signatures {
+		h.watches = append(h.watches, &discardWatch{match: s.Match, unseenFor: lifecycle.EndAfter + saved.HeldFor})
+	}
+	d.customerStates[i].held = append(d.customerStates[i].held, h)
+}
+
 // countHeldSample passes a sample that no running attack matches to the held discards that match it.
 func (s *customerState) countHeldSample(x *sample) {
 	for _, h := range s.held {
@@ -197,7 +267,8 @@ func (s *customerState) countHeldSample(x *sample) {
 func (s *customerState) releaseHeldDiscards(elapsed float64) (reports []AttackUpdate) {
 	s.held = slices.DeleteFunc(s.held, func(h *heldDiscards) bool {
 		h.heldFor += elapsed
-		if slices.ContainsFunc(h.watches, func(w *discardWatch) bool { return w.findsLegitimateFlows(elapsed, h.end.Targets) }) {
+		cutsService := func(w *discardWatch) bool { return w.findsLegitimateFlows(elapsed, h.end.Targets, s.Services) }
+		if slices.ContainsFunc(h.watches, cutsService) {
 			h.end.Revision = newServiceFault.String()
 			reports = append(reports, h.end)
 			return true

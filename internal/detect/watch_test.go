@@ -1,12 +1,15 @@
 package detect
 
 import (
+	"path/filepath"
 	"slices"
 	"testing"
 
+	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/detect/lifecycle"
 	"github.com/tidegate/tidegate/internal/flow/decode"
 	"github.com/tidegate/tidegate/internal/lab/sim"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // randomUDPFlood returns 1.5 Gbps of spoofed UDP with random ports and lengths.
@@ -98,37 +101,113 @@ func TestWideDiscardOfAnUnseenFloodBecomesALimit(t *testing.T) {
 	}
 }
 
-// TestWideDiscardStaysIfAProviderMayApplyIt checks that a discard stays if its flood vanishes after a
-// transit circuit was full, because the provider may be filtering it.
-func TestWideDiscardStaysIfAProviderMayApplyIt(t *testing.T) {
-	w := newWatchSimulation(t, true)
-	w.startDiscard(t, randomUDPFlood())
-	w.fillUnrelatedTransit()
-	w.play(1, host, randomUDPFlood())
-	if anyEnded(w.play(60, host)) || !w.discards(randomUDPFlood()) {
-		t.Error("the discard has ended, want it to stay")
+// TestWideDiscardOfAWeakerFloodBecomesALimit checks a flood that weakens, for good or in turns.
+// It must have a rule throughout, and that rule must change only once.
+func TestWideDiscardOfAWeakerFloodBecomesALimit(t *testing.T) {
+	firewallFlood := randomUDPFlood()
+	firewallFlood.PPS = 65e3 // This fits the line.
+	for name, tt := range map[string]struct {
+		flood  sim.Stream
+		shares []float64
+	}{
+		"an overload falls":           {randomUDPFlood(), []float64{0.15}},
+		"a firewall flood falls":      {firewallFlood, []float64{0.4}},
+		"a firewall flood alternates": {firewallFlood, []float64{0.4, 1}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWatchSimulation(t, true)
+			w.play(15, host, tt.flood)
+			w.startDiscard(t, tt.flood)
+			changes := 0
+			for second := range 180 {
+				flood := tt.flood
+				flood.PPS *= tt.shares[second/30%len(tt.shares)]
+				before := w.discards(flood)
+				w.play(1, host, flood)
+				if w.discards(flood) != before {
+					changes++
+				}
+				if !w.customerStates[0].hasRules() {
+					t.Fatalf("the flood has no rule after %d s, want one", second)
+				}
+			}
+			if limited := w.customerStates[0].isRateLimited(); changes != 1 || !limited {
+				t.Errorf("the discard changed %d times, and limited = %v; want one change to a limit", changes, limited)
+			}
+		})
 	}
 }
 
-// TestNarrowDiscardGivesWayToANewService checks a discard for an amplifier's port, during the pause of
-// its flood and during its hold-down time. It must give way to a few recurring flows, but not to a
-// trickle from the many reflectors.
-func TestNarrowDiscardGivesWayToANewService(t *testing.T) {
-	flood := sim.ReflectionFlood()
-	trickle := flood
-	trickle.PPS = 2e3
-	trickle.Sources = 300
-	trickle.Flows = 300
+// restart saves the detector's state, and replaces the detector with one that has loaded it.
+func (w *simulation) restart(t *testing.T, edit func(*savedState)) {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "baselines")
+	saved := w.snapshot()
+	edit(saved)
+	if err := saved.save(file); err != nil {
+		t.Fatal(err)
+	}
+	restartFromFile(t, w, file)
+}
+
+// TestWideDiscardStaysIfAProviderMayApplyIt checks that a discard stays if its flood vanishes after it
+// has filled a transit circuit, because the provider may be filtering it. A circuit that others fill
+// must not keep it.
+func TestWideDiscardStaysIfAProviderMayApplyIt(t *testing.T) {
+	unchanged := func(*savedState) {}
+	asEarlierBuild := func(s *savedState) { s.Attacks[0].FilledTransit, s.Attacks[0].TransitKnown = false, false }
 	for name, tt := range map[string]struct {
-		pause         int
-		event         sim.Stream
-		wantWithdrawn bool
+		fills   bool
+		restart func(*savedState)
 	}{
-		"a service during the pause":         {25, newServiceLike(flood), true},
-		"a service during the hold-down":     {lifecycle.EndAfter + 120, newServiceLike(flood), true},
-		"reflectors during the pause":        {25, trickle, false},
-		"reflectors during the hold-down":    {lifecycle.EndAfter + 120, trickle, false},
-		"another pulse during the hold-down": {lifecycle.EndAfter + 120, flood, false},
+		"its circuit":                       {fills: true},
+		"its circuit, after a restart":      {fills: true, restart: unchanged},
+		"its circuit, after an upgrade":     {fills: true, restart: asEarlierBuild},
+		"another circuit":                   {},
+		"another circuit, after a restart":  {restart: unchanged},
+		"another circuit, after an upgrade": {restart: asEarlierBuild},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWatchSimulation(t, true)
+			w.startDiscard(t, randomUDPFlood())
+			if tt.fills {
+				w.SetTransits([]*pb.TransitLoad{{Upstream: "near", CapacityBitsPerSecond: 1.9e9, BitsPerSecond: 1.85e9, Full: true}})
+			} else {
+				w.fillUnrelatedTransit()
+			}
+			w.play(3, host, randomUDPFlood())
+			if tt.restart != nil {
+				w.restart(t, tt.restart)
+			}
+			w.play(60, host)
+			if got := w.discards(randomUDPFlood()); got != tt.fills {
+				t.Errorf("discarded = %v a minute after the flood, want %v", got, tt.fills)
+			}
+		})
+	}
+}
+
+// TestNarrowDiscardGivesWayToANewService checks a discard for one port, during the pause of its flood
+// and during its hold-down time. It must give way to a game server on that port, but not to a trickle
+// of the flood.
+func TestNarrowDiscardGivesWayToANewService(t *testing.T) {
+	const holdDown = lifecycle.EndAfter + 120
+	flood := randomUDPFlood()
+	flood.To = sim.Values{{27015}}
+	game := newServiceLike(flood)
+	trickle := flood
+	trickle.PPS = game.PPS
+	for name, tt := range map[string]struct {
+		pause                  int
+		event                  sim.Stream
+		restart, wantWithdrawn bool
+	}{
+		"a service during the pause":         {pause: 25, event: game, wantWithdrawn: true},
+		"a service during the hold-down":     {pause: holdDown, event: game, wantWithdrawn: true},
+		"a service after a restart":          {pause: holdDown, event: game, restart: true, wantWithdrawn: true},
+		"a trickle during the pause":         {pause: 25, event: trickle},
+		"a trickle during the hold-down":     {pause: holdDown, event: trickle},
+		"another pulse during the hold-down": {pause: holdDown, event: flood},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWatchSimulation(t, true)
@@ -136,9 +215,57 @@ func TestNarrowDiscardGivesWayToANewService(t *testing.T) {
 			if anyWithdrawn(w.play(tt.pause, host)) {
 				t.Fatal("the discard was withdrawn after its flood, want it to stay")
 			}
+			if tt.restart {
+				w.restart(t, func(*savedState) {})
+			}
 			if got := anyWithdrawn(w.play(40, host, tt.event)); got != tt.wantWithdrawn {
 				t.Errorf("withdrawn = %v, want %v", got, tt.wantWithdrawn)
 			}
 		})
+	}
+}
+
+// TestAmplifierDiscardGivesWayOnlyToExpectedResponses checks a discard for SNMP responses, after whose
+// flood three sources keep sending. They are leftover reflectors, unless the customer polls them or
+// declares the service.
+func TestAmplifierDiscardGivesWayOnlyToExpectedResponses(t *testing.T) {
+	flood := sim.ReflectionFlood()
+	flood.From = sim.Values{{161}}
+	responses := newServiceLike(flood)
+	otherDevices := responses
+	otherDevices.Crowd++
+	snmp, err := flowspec.ParseMatch("ipv4 proto udp sport 161")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, tt := range map[string]struct {
+		polled        []sim.Stream
+		declared      []flowspec.Match
+		wantWithdrawn bool
+	}{
+		"reflectors":                       {},
+		"reflectors beside polled devices": {polled: []sim.Stream{otherDevices}},
+		"polled devices":                   {polled: []sim.Stream{responses}, wantWithdrawn: true},
+		"a declared service":               {declared: []flowspec.Match{snmp}, wantWithdrawn: true},
+	} {
+		for _, pause := range []int{25, lifecycle.EndAfter + 30} {
+			w := newWatchSimulation(t, true)
+			w.startDiscard(t, flood)
+			w.play(pause, host)
+			w.customerStates[0].Services = tt.declared
+			withdrawn := false
+			for range 40 {
+				for _, r := range sim.Sample(w.random, host, 2000, 1, tt.polled...) {
+					f := flowOf(r)
+					f.Source, f.Destination = f.Destination, f.Source
+					f.SourcePort, f.DestinationPort = f.DestinationPort, f.SourcePort
+					w.Add(w.clock, f)
+				}
+				withdrawn = anyWithdrawn(w.play(1, host, responses)) || withdrawn
+			}
+			if withdrawn != tt.wantWithdrawn {
+				t.Errorf("%s after %d s: withdrawn = %v, want %v", name, pause, withdrawn, tt.wantWithdrawn)
+			}
+		}
 	}
 }

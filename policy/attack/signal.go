@@ -91,6 +91,9 @@ const BanPrefix = "fastnetmon-"
 // start and its end, so silence does not mean that the attack is over.
 func IsBan(attackID string) bool { return strings.HasPrefix(attackID, BanPrefix) }
 
+// BuiltInPrefix begins the attack IDs of the built-in detector, whatever its name is.
+const BuiltInPrefix = "flows-"
+
 // Estimate is an estimate of how much legitimate traffic a set of rules drops.
 type Estimate struct {
 	// Percent is an upper bound, as a percentage of the customer's legitimate traffic.

@@ -58,6 +58,24 @@ func (g Signature) String() string {
 	return fmt.Sprintf("%q (%s)", g.Match, strings.Join(figures, ", "))
 }
 
+// IsWide reports whether m could match the connections of any new service, because it is restricted
+// neither to certain sources nor to a few ports, lengths or ICMP types.
+func IsWide(m flowspec.Match) bool {
+	narrows := func(t flowspec.ComponentType) bool {
+		var values uint64
+		for _, r := range m.Takes(t) {
+			values += r.Hi - r.Lo + 1
+		}
+		_, restricted := m.Component(t)
+		return restricted && values <= flowspec.MaxSafeValues
+	}
+	fields := []flowspec.ComponentType{
+		flowspec.Port, flowspec.SourcePort, flowspec.DestinationPort, flowspec.PacketLength, flowspec.ICMPType, flowspec.ICMPCode,
+	}
+	_, namesSources := m.Source()
+	return !namesSources && !slices.ContainsFunc(fields, narrows)
+}
+
 // Collateral returns the matched fraction of the most affected legitimate service. If the detector
 // has not measured it, the fraction is estimated with CommonShare.
 func (g Signature) Collateral() float64 {

@@ -207,11 +207,11 @@ func (d *derivation) hasStatedRoom() bool {
 	return fits && !d.Assessment.IsMeasuredAs(congestion.Congested)
 }
 
-// isDoubtfulWithRoom reports whether the traffic t may be responses that the targets have asked for,
-// as in a survey, and the line has room for it. A drop in the baseline traffic may then be a
-// coincidence, so it justifies a rate limit but no discard.
+// isDoubtfulWithRoom reports whether the traffic t is requested or may be the responses to a DNS
+// survey, and the line has room for it. A drop in the baseline traffic may then be a coincidence, so
+// it justifies a rate limit but no discard.
 func (d *derivation) isDoubtfulWithRoom(t *trafficTraits) bool {
-	return (t.answers || t.requested) && d.hasStatedRoom()
+	return (t.dnsResponses || t.requested) && d.hasStatedRoom()
 }
 
 // exceedsStatedCapacity reports whether the load provably exceeds the stated capacity of the line

@@ -40,8 +40,8 @@ type trafficTraits struct {
 	mayBackOff bool
 	tcp        bool
 
-	// answers is true if most of the traffic comes from system ports, as the responses of servers do.
-	answers bool
+	// dnsResponses is true if most of the traffic consists of DNS responses over UDP.
+	dnsResponses bool
 	// transactions is true if the traffic may be queries or their responses, whose flows do not
 	// recur although they are legitimate.
 	transactions bool
@@ -148,8 +148,9 @@ func (d *derivation) traitsOf(samples []*annotatedSample) trafficTraits {
 	})
 	t.suspect = !t.requested && excessShare(samples, func(p *annotatedSample) bool { return IsSuspectPacket(&p.Sample) }) > dominantShare
 	t.bulk = t.excess.HasLargePackets()
-	t.answers = holdsForMajority(samples, func(p *annotatedSample) bool { return p.hasPortHeader() && p.SrcPort < firstUserPort })
-	t.transactions = t.answers || t.excess.MeanLength() < maxTransactionLength
+	t.dnsResponses = holdsForMajority(samples, (*annotatedSample).isDNSResponse)
+	answers := holdsForMajority(samples, func(p *annotatedSample) bool { return p.hasPortHeader() && p.SrcPort < firstUserPort })
+	t.transactions = answers || t.excess.MeanLength() < maxTransactionLength
 	t.tcp = holdsForMajority(samples, func(p *annotatedSample) bool { return p.Protocol == protoTCP })
 	t.connections = holdsForMajority(samples, (*annotatedSample).HasCongestionControl)
 	t.fullSize = t.excess.MeanLength() > FullDatagram
