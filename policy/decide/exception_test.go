@@ -177,6 +177,36 @@ func TestPlannedExceptionAppliesOnlyDuringItsPeriod(t *testing.T) {
 	}
 }
 
+// TestPlannedExceptionDoesNotCoverOtherSources checks another detector's signals, with and without a
+// signature, against an exception for the sources 192.0.2.128/28.
+func TestPlannedExceptionDoesNotCoverOtherSources(t *testing.T) {
+	for _, row := range []struct {
+		name     string
+		sources  []string
+		excepted bool
+	}{
+		{"no sources", nil, true},
+		{"its source", []string{"192.0.2.130/32"}, true},
+		{"its source among others", []string{"192.0.2.0/25", "192.0.2.128/25"}, true},
+		{"other sources", []string{"192.0.2.0/25"}, false},
+	} {
+		for _, matches := range [][]string{nil, {"ipv4 proto udp dport 33001"}} {
+			w := signatureWorld(t, nil)
+			w.must(record.Merged, reason.Excepted, plannedTransfer(w.now))
+			w.now = w.now.Add(61 * time.Minute)
+			signal := w.signatureSignal("a", matches...)
+			signal.Signal.SourcePrefixes = pfxs(row.sources...)
+			want := reason.Mitigated
+			if row.excepted {
+				want = reason.Excepted
+			}
+			if got := w.decide(signal).Verdict.Reason; got.Code != want {
+				t.Errorf("%s, signatures %q: reason = %v, want %s", row.name, matches, got, want)
+			}
+		}
+	}
+}
+
 // TestMalformedPlannedExceptionIsRefused checks that an exception is refused if its targets, match
 // or period are missing or invalid.
 func TestMalformedPlannedExceptionIsRefused(t *testing.T) {

@@ -103,12 +103,24 @@ func ExceptedShare(x *record.Exception, sig *attack.Signal) float64 {
 // amplification.
 func ExceptedMatches(x *record.Exception, sig *attack.Signal) []flowspec.Match {
 	if IsPlannedException(x) {
-		return plannedExceptionMatches(x, sig.Vector)
+		return matchesOfSources(plannedExceptionMatches(x, sig.Vector), sig)
 	}
 	if len(sig.Signatures) == 0 || sig.Vector == x.Withdrawal.Vector {
 		return x.Withdrawal.Matches
 	}
 	return slices.DeleteFunc(slices.Clone(x.Withdrawal.Matches), attack.Unspecific)
+}
+
+// matchesOfSources returns the matches that admit at least one of the sources that the signal names.
+// It returns all if the signal names none, or comes from a collector, which compares the flows itself.
+func matchesOfSources(matches []flowspec.Match, sig *attack.Signal) []flowspec.Match {
+	if len(sig.SourcePrefixes) == 0 || IsCollectorAttack(sig.AttackID) {
+		return matches
+	}
+	return slices.DeleteFunc(slices.Clone(matches), func(m flowspec.Match) bool {
+		source, ok := m.Component(flowspec.SourcePrefix)
+		return ok && !slices.ContainsFunc(sig.SourcePrefixes, source.Prefix.Overlaps)
+	})
 }
 
 // ExceptionReason returns the reason for starting no rule against traffic that x declares
