@@ -98,6 +98,9 @@ func TestManualMitigationLifecycleViaFollower(t *testing.T) {
 	}
 
 	// Extend sets the expiry relative to the cluster's clock, which stands still at labStart.
+	if _, err := client.Extend(ctx, &pb.ExtendRequest{RequestId: "e0", Reason: "goes on", Id: "M1", Lifetime: durationpb.New(time.Second)}); status.Code(err) != codes.InvalidArgument {
+		t.Errorf("Extend() to a shorter lifetime, without shorten: error = %v, want InvalidArgument", err)
+	}
 	ext, err := client.Extend(ctx, &pb.ExtendRequest{RequestId: "e", Reason: "goes on", Id: "M1", Lifetime: durationpb.New(3 * time.Hour)})
 	if err != nil {
 		t.Fatal(err)

@@ -323,13 +323,16 @@ func concatMitigations(lists ...iter.Seq[*record.Mitigation]) iter.Seq[*record.M
 
 // Extend changes the remaining lifetime of a mitigation.
 func (s *mitigationService) Extend(ctx context.Context, req *pb.ExtendRequest) (*pb.ExtendResponse, error) {
+	if callerLevel(ctx) < policy.Level9 {
+		req.Shorten = true // Such a command line has --shorten, but does not send it.
+	}
 	return runOrForward(ctx, s.Server, pb.MitigationService_Extend_FullMethodName, req, func(ctx context.Context) (*pb.ExtendResponse, error) {
 		v := &convert.Violations{}
 		cmd, err := newCommand(ctx, v, req)
 		if err != nil {
 			return nil, err
 		}
-		r := &decide.ExtendRequest{ID: v.ParseMitigationID("id", req.GetId()), By: v.ParseDuration("by", req.GetBy(), false)}
+		r := &decide.ExtendRequest{ID: v.ParseMitigationID("id", req.GetId()), By: v.ParseDuration("by", req.GetBy(), false), NotSooner: !req.GetShorten()}
 		r.Lifetime = v.ParseDuration("lifetime", req.GetLifetime(), req.GetBy() == nil)
 		before, _ := s.ctrl.State().Mitigation(r.ID)
 		cmd.Request = r

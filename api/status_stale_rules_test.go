@@ -58,7 +58,7 @@ func TestResponsesNameRoutersWithStaleRules(t *testing.T) {
 			check(documents.Apply(ctx, apply))
 			check(documents.Apply(ctx, apply)) // a retry
 			check(documents.Lookup(ctx, &pb.LookupRequest{Address: "203.0.113.77"}))
-			check(mitigations.Extend(ctx, &pb.ExtendRequest{RequestId: "e", Reason: "shorter", Id: "M2", Lifetime: durationpb.New(time.Minute)}))
+			check(mitigations.Extend(ctx, &pb.ExtendRequest{RequestId: "e", Reason: "shorter", Id: "M2", Lifetime: durationpb.New(time.Minute), Shorten: true}))
 			check(mitigations.Withdraw(ctx, &pb.WithdrawRequest{RequestId: "w", Reason: "over", Id: "M2"}))
 			check(documents.Apply(ctx, &pb.ApplyRequest{RequestId: "b", Reason: "inside M2", Documents: protectedBlockDocs(t, "203.0.113.77/32, 203.0.113.88/32")}))
 			check(mitigations.Change(ctx, &pb.ChangeRequest{RequestId: "c", Reason: "wrong host", Id: "M3", Targets: []string{"203.0.113.100"}}))

@@ -270,7 +270,7 @@ func (a *upstreamModel) randomRequest(shortest, longest time.Duration) {
 		a.live[id].until = time.Now()
 		a.outcomes["withdrawn"]++
 	case n == 1 && id != "":
-		r, err := a.operator.Mitigations.Extend(ctx, &pb.ExtendRequest{Id: id, Lifetime: durationpb.New(life), Reason: "test", RequestId: request})
+		r, err := a.operator.Mitigations.Extend(ctx, &pb.ExtendRequest{Id: id, Lifetime: durationpb.New(life), Shorten: true, Reason: "test", RequestId: request})
 		if err != nil {
 			a.t.Fatalf("cannot extend %s: %v", id, err)
 		}

@@ -279,7 +279,7 @@ func TestCommandsAgainstSingleNode(t *testing.T) {
 		{"repeat the withdrawal for the known one", operator, "", "mitigation|withdraw|M2|--reason|over|--request-id|r3", 0, "This request was already processed", ""},
 		{"peers", operator, "", "peers", 0, "solo  edge1   127.0.0.1  65010", ""},
 		{"cluster status", operator, "", "cluster|status", 0, "solo  leader", ""},
-		{"extend with a shorter lifetime", operator, "", "mitigation|extend|M1|--lifetime|6m|--reason|still on", 2, "", "--lifetime 6m would shorten it"},
+		{"extend with a shorter lifetime", operator, "", "mitigation|extend|M1|--lifetime|6m|--reason|still on", 2, "", "6m would shorten it"},
 		{"shorten", operator, "", "mitigation|extend|M1|--lifetime|5m|--shorten|--reason|nearly over", 0, "M1 now ends", ""},
 		{"extend", operator, "", "mitigation|extend|M1|--lifetime|30m|--reason|still on", 0, "M1 now ends", ""},
 		{"withdraw", operator, "", "mitigation|withdraw|M1|--reason|over", 0, "a disconnected node stops announcing them by", ""},

@@ -25,6 +25,11 @@ func RequestDigest(r Request) (d [32]byte, err error) {
 		cp.Bounds = record.ExceptionBounds{}
 		r = &cp
 	}
+	if x, ok := r.(*ExtendRequest); ok { // A leader of level 8 may have seen the first attempt.
+		cp := *x
+		cp.NotSooner = false
+		r = &cp
+	}
 	h := sha256.New()
 	// The prefix "policy" is part of the digest, regardless of the type's package.
 	fmt.Fprintf(h, "*policy.%s\n", requestNames[reflect.TypeOf(r)])

@@ -6,15 +6,12 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidegate/tidegate/internal/cli"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
 	"github.com/tidegate/tidegate/internal/display"
-	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -41,13 +38,11 @@ func mitigationExtendCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 			return a.ForEachID(p, args, func(id string) error {
-				req := &pb.ExtendRequest{Reason: reason, Id: id}
+				req := &pb.ExtendRequest{Reason: reason, Id: id, Shorten: shorten}
 				if by != 0 {
 					req.By = durationpb.New(by)
-				} else if req.Lifetime = durationpb.New(lifetime); !shorten {
-					if err := refuseShortening(ctx, c, id, lifetime); err != nil {
-						return err
-					}
+				} else {
+					req.Lifetime = durationpb.New(lifetime)
 				}
 				req.RequestId = w.RequestIDFor(a, args, id)
 				r, err := c.Mitigations.Extend(ctx, req)
@@ -66,23 +61,6 @@ func mitigationExtendCommand(a *cli.App) *cobra.Command {
 	w.AddFlags(cmd)
 	cmd.Flags().Lookup("reason").Usage = "reason, recorded in the audit log but not shown with the mitigation" + cli.MandatorySuffix
 	return cmd
-}
-
-// refuseShortening returns an error if lifetime is shorter than the mitigation's remaining lifetime,
-// or if that cannot be determined.
-func refuseShortening(ctx context.Context, c *client.Client, id string, lifetime time.Duration) error {
-	r, err := c.Mitigations.Get(ctx, &pb.GetRequest{Id: id})
-	if status.Code(err) == codes.NotFound || r.GetMitigation().GetEndedAt() != nil {
-		return nil // The request itself fails with the usual message.
-	}
-	if err != nil {
-		return err
-	}
-	if left := time.Until(r.GetMitigation().GetExpires().AsTime()).Truncate(time.Second); lifetime < left {
-		return &client.UsageError{Text: fmt.Sprintf("%s has %s left, so --lifetime %s would shorten it; to add time use --by, and to end it sooner add --shorten",
-			id, reason.Span(left), reason.Span(lifetime))}
-	}
-	return nil
 }
 
 func mitigationWithdrawCommand(a *cli.App) *cobra.Command {

@@ -3371,7 +3371,9 @@ type ExtendRequest struct {
 	// Remaining lifetime, counted from now.
 	Lifetime *durationpb.Duration `protobuf:"bytes,4,opt,name=lifetime,proto3" json:"lifetime,omitempty"`
 	// In place of it: how much later than now it is to end.
-	By            *durationpb.Duration `protobuf:"bytes,5,opt,name=by,proto3" json:"by,omitempty"`
+	By *durationpb.Duration `protobuf:"bytes,5,opt,name=by,proto3" json:"by,omitempty"`
+	// Allows a lifetime with which the mitigation ends sooner than before.
+	Shorten       bool `protobuf:"varint,6,opt,name=shorten,proto3" json:"shorten,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3439,6 +3441,13 @@ func (x *ExtendRequest) GetBy() *durationpb.Duration {
 		return x.By
 	}
 	return nil
+}
+
+func (x *ExtendRequest) GetShorten() bool {
+	if x != nil {
+		return x.Shorten
+	}
+	return false
 }
 
 type ExtendResponse struct {
@@ -5462,14 +5471,15 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\n" +
 	"mitigation\x18\x01 \x01(\v2\x17.tidegate.v1.MitigationR\n" +
 	"mitigation\x12)\n" +
-	"\x04read\x18\x02 \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\"\xb8\x01\n" +
+	"\x04read\x18\x02 \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\"\xd2\x01\n" +
 	"\rExtendRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\tR\trequestId\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x0e\n" +
 	"\x02id\x18\x03 \x01(\tR\x02id\x125\n" +
 	"\blifetime\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\blifetime\x12)\n" +
-	"\x02by\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x02by\"\xfd\x01\n" +
+	"\x02by\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x02by\x12\x18\n" +
+	"\ashorten\x18\x06 \x01(\bR\ashorten\"\xfd\x01\n" +
 	"\x0eExtendResponse\x127\n" +
 	"\n" +
 	"mitigation\x18\x01 \x01(\v2\x17.tidegate.v1.MitigationR\n" +

@@ -43,6 +43,11 @@ func DecideExtend(s *policy.State, r *ExtendRequest, e policy.Entry) decision.De
 	if m.Phase == record.Pending {
 		return refusePending(m)
 	}
+	if left := m.Expires.Sub(e.At).Truncate(time.Second); r.NotSooner && lifetime < left {
+		vs.Add("lifetime", "to add time use --by, and to end it sooner add --shorten (in the API: by and shorten)",
+			"M%d has %s left, so %s would shorten it", m.ID, reason.Span(left), reason.Span(lifetime))
+		return decision.RefuseMalformed(vs)
+	}
 	var notes []string
 	if e.At.Add(lifetime).After(m.Expires) {
 		var refused, need reason.Reason
@@ -170,6 +175,8 @@ type ExtendRequest struct {
 	ID       record.MitigationID
 	Lifetime time.Duration // new lifetime, counted from now
 	By       time.Duration `level:"3"` // time added to the current expiry
+	// NotSooner refuses a lifetime with which the mitigation would end sooner than before.
+	NotSooner bool `level:"9"`
 }
 
 // IsRequest marks the type as a request.
