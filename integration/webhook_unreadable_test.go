@@ -12,10 +12,16 @@ import (
 	"testing"
 )
 
-// TestWebhookWithUnreadablePortsGetsNoRuleAndPages sends the same attack with unreadable ports for
+// TestWebhookWithUnreadableFieldGetsNoRuleAndPages sends the same attack with an unreadable field for
 // one address, and with readable ones for another. The first must page, and only the second may
 // reach the router.
-func TestWebhookWithUnreadablePortsGetsNoRuleAndPages(t *testing.T) {
+func TestWebhookWithUnreadableFieldGetsNoRuleAndPages(t *testing.T) {
+	t.Parallel()
+	t.Run("ports", func(t *testing.T) { testUnreadableWebhook(t, "dns_amplification", "fifty-three") })
+	t.Run("vector", func(t *testing.T) { testUnreadableWebhook(t, "DNS reflection attack", "53") })
+}
+
+func testUnreadableWebhook(t *testing.T, vector, ports string) {
 	t.Parallel()
 	const unreadable, readable, token = "203.0.113.40", "203.0.113.41", "token-of-the-detector"
 	var paged atomic.Bool
@@ -45,17 +51,17 @@ rest:
       source: hook
       auth: bearer
       secret: hook
-      map: {attack_id: body.ip, targets: body.ip, vector: "'dns_amplification'", source_ports: body.ports, bits_per_second: "4e9"}
+      map: {attack_id: body.ip, targets: body.ip, vector: body.vector, source_ports: body.ports, bits_per_second: "4e9"}
 `, writeFile(t, s.lab, "hook", token), alertmanager.URL, listen)
 	})
-	post := func(target, ports string, code int) string {
-		body := fmt.Sprintf(`{"ip": %q, "ports": %q}`, target, ports)
+	post := func(target, vector, ports string, code int) string {
+		body := fmt.Sprintf(`{"ip": %q, "vector": %q, "ports": %q}`, target, vector, ports)
 		return fmt.Sprint(r.request("", http.MethodPost, "/v1/webhooks/hook", body, code, "Authorization", "Bearer "+token))
 	}
-	if got := post(unreadable, "fifty-three", http.StatusBadRequest); !strings.Contains(got, "malformed") {
+	if got := post(unreadable, vector, ports, http.StatusBadRequest); !strings.Contains(got, "malformed") {
 		t.Errorf("the response is %s, want the verdict malformed", got)
 	}
-	post(readable, "53", http.StatusOK)
+	post(readable, "dns_amplification", "53", http.StatusOK)
 	eventually(t, "a page about "+unreadable, func(context.Context) error {
 		if !paged.Load() {
 			return errors.New("none has arrived")

@@ -60,7 +60,7 @@ func TestMappingReadsValueNotationsLeniently(t *testing.T) {
 		{"capitals and a blank", fieldVector, `"DNS Amplification"`, func(s *signal) { s.Vector = "dns_amplification" }, ""},
 		{"a vector in a list", fieldVector, `["syn-flood"]`, func(s *signal) { s.Vector = "syn_flood" }, ""},
 		{"two vectors", fieldVector, `["syn_flood","udp_flood"]`, func(s *signal) { s.Vector = "syn_flood" }, "only the first is used"},
-		{"an unknown vector", fieldVector, `"http flood"`, func(s *signal) { s.Vector = "unknown" }, `"http flood" is not a known vector`},
+		{"an unclassified attack", fieldVector, `"Unknown"`, func(s *signal) { s.Vector = "unknown" }, ""},
 
 		{"a protocol by name", fieldProtocols, `"UDP"`, func(s *signal) { s.Protocols = []uint32{17} }, ""},
 		{"an invalid protocol", fieldProtocols, `[6,"<9"]`, func(s *signal) { s.Protocols = []uint32{6} }, `"<9" is not a protocol`},
@@ -122,11 +122,12 @@ func TestMappingReadsValueNotationsLeniently(t *testing.T) {
 	}
 }
 
-// TestUnreadableValueNeverWidensRule checks that an item whose ports, sources or signatures cannot
-// be read is refused, and that its attack is still reported, as one that can get no rule.
+// TestUnreadableValueNeverWidensRule checks that an item whose vector, ports, sources or signatures
+// cannot be read is refused, and that its attack is still reported, as one that can get no rule.
 func TestUnreadableValueNeverWidensRule(t *testing.T) {
 	for _, tt := range []struct{ field, value, want string }{
 		{fieldPorts, `["2000-1000"]`, `"2000-1000" ends before it begins`},
+		{fieldVector, `"DNS reflection attack"`, "is not a known vector"},
 		{fieldPorts, `70000`, `"70000" is neither`},
 		{fieldPorts, "[1" + strings.Repeat(",1", 64) + "]", "the list has 65 entries"},
 		{fieldSources, `"highly distributed"`, `"highly" is not an IP prefix`},

@@ -153,8 +153,8 @@ func (r *signalBuilder) warnOnError(field string, err error) bool {
 }
 
 // readVector returns the normalized attack vector, so that "DNS Amplification" becomes
-// dns_amplification. An unrecognized name yields attack.VectorUnknown, on which a policy may still
-// act if the signal names a protocol.
+// dns_amplification. An unrecognized name yields attack.VectorUnknown, and the attack gets no rule,
+// because that rule would lack the ports that the name implies.
 func (r *signalBuilder) readVector() string {
 	text := r.readString(fieldVector)
 	name := attack.Vector(strings.NewReplacer(" ", "_", "-", "_").Replace(strings.ToLower(text)))
@@ -165,7 +165,8 @@ func (r *signalBuilder) readVector() string {
 	if _, known := r.m.vectors[name]; known {
 		return string(name)
 	}
-	r.warn(fieldVector, fmt.Sprintf("%q is not a known vector, and is treated as unknown", spelling.Short(text)), attack.VectorFix("write", name))
+	r.warn(fieldVector, fmt.Sprintf("%q is not a known vector", spelling.Short(text)), attack.VectorFix("write", name))
+	r.widening = append(r.widening, r.warnings[len(r.warnings)-1])
 	return string(attack.VectorUnknown)
 }
 

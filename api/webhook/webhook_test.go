@@ -382,7 +382,7 @@ func TestJSONWebhookNamesBadFieldsAndEvaluatesTheRest(t *testing.T) {
 		{"a link", `{"id":"l","seq":1,"state":"start","ips":"203.0.113.5"}`, 200, "refused target_protected", "203.0.113.4/30"},
 		{"not a customer's address", `{"id":"n","seq":1,"state":"start","ips":"198.51.100.1"}`, 200, "refused target_not_official", "198.51.100.1"},
 		{"an exercise", `{"id":"d","seq":1,"state":"start","ips":"203.0.113.20","drill":true}`, 200, "observed drill", ""},
-		{"an unknown vector", `{"id":"v","seq":1,"state":"start","ips":"203.0.113.20","kind":"magic"}`, 200, "observed no_policy", "magic"},
+		{"an unknown vector", `{"id":"v","seq":1,"state":"start","ips":"203.0.113.20","kind":"magic"}`, 400, "refused malformed", "magic"},
 		{
 			"all that can be said", `{"id":9,"seq":18446744073709551614,"state":"start","ips":["203.0.113.40","203.0.113.41"],"bps":"4e9","ports":[80,"1024-65535"],"protocols":17,"at":"2026-03-01T02:59:00Z","from":[],"sure":0.9}`,
 			200, "mitigated mitigated", "M1",
