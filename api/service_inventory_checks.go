@@ -2,6 +2,7 @@ package api
 
 import (
 	"fmt"
+	"net/url"
 	"slices"
 	"strings"
 
@@ -9,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/config/userinput"
 	"github.com/tidegate/tidegate/internal/importer"
+	"github.com/tidegate/tidegate/internal/lib/plaintext"
 	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -17,8 +19,9 @@ import (
 )
 
 // checkAgainstCluster returns an error if valid documents do not suit this cluster: a router that
-// cannot work with the nodes' AS, or an import that would erase data. The argument docs holds the
-// converted form of the documents in the argument sent, and loses the tag importer.UnmergedTag.
+// cannot work with the nodes' AS, a health check that would leak a token, or an import that would
+// erase data. The argument docs holds the converted form of the documents in the argument sent, and
+// loses the tag importer.UnmergedTag.
 func (s *Server) checkAgainstCluster(sent []*pb.Document, docs []inventory.Document) error {
 	st := s.ctrl.State()
 	v := &convert.Violations{}
@@ -27,6 +30,13 @@ func (s *Server) checkAgainstCluster(sent []*pb.Document, docs []inventory.Docum
 		switch d := d.(type) {
 		case *inventory.Router:
 			v.List = append(v.List, d.CheckSession(s.cfg.ASN)...)
+		case *inventory.Scrubber:
+			if sendsQueryInClear(d.HealthCheck) {
+				v.List = append(v.List, reason.Violation{
+					Document: d.Ref().String(), Field: "health_check.url",
+					Problem: "its query may hold a token, and would cross the network in clear", Fix: "use https, or remove the query",
+				})
+			}
 		case *inventory.Customer:
 			at := slices.Index(d.Tags, importer.UnmergedTag)
 			if at < 0 {
@@ -54,13 +64,23 @@ func (s *Server) checkAgainstCluster(sent []*pb.Document, docs []inventory.Docum
 	return v.Err()
 }
 
-// refusableDocumentAdvice names the stored routers and exceptions that would be refused if they
-// were sent again. They keep their stored meaning.
+func sendsQueryInClear(check inventory.HealthCheck) bool {
+	u, err := url.Parse(check.URL)
+	return err == nil && plaintext.CheckURL(u, false, "") != nil // An invalid URL is never requested.
+}
+
+// refusableDocumentAdvice names the stored routers, scrubbers and exceptions that would be refused if
+// they were sent again. They keep their stored meaning.
 func refusableDocumentAdvice(st *policy.State, clusterASN flowspec.ASN) []*pb.Advice {
-	var routers, exceptions []string
+	var routers, scrubbers, exceptions []string
 	for r := range st.Routers() {
 		if len(r.CheckSession(clusterASN)) > 0 {
 			routers = append(routers, r.Name)
+		}
+	}
+	for d := range st.Scrubbers() {
+		if sendsQueryInClear(d.HealthCheck) {
+			scrubbers = append(scrubbers, d.Name)
 		}
 	}
 	isAmbiguous := func(m flowspec.Match) bool { return userinput.CheckConditions(m) != nil }
@@ -73,6 +93,9 @@ func refusableDocumentAdvice(st *policy.State, clusterASN flowspec.ASN) []*pb.Ad
 		collectorhealth.NewAdvice("router_needs_ibgp", routers,
 			"Routers whose documents need iBGP, but which are in another AS than the nodes: %s. "+
 				"They drop or leak routes, and tidegate apply refuses these documents. tidegate peers says what to change."),
+		collectorhealth.NewAdvice("health_check_in_clear", scrubbers,
+			"Scrubbers whose health check sends a query, which may hold a token, in clear: %s. "+
+				"tidegate apply refuses these documents. Use https, or remove the query."),
 		collectorhealth.NewAdvice("ambiguous_exception", exceptions,
 			"Exceptions with an ambiguous match, which may spare more traffic than was meant: %s. "+
 				"Review them with tidegate mitigation exception list, and add them again."))

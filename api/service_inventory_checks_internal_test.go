@@ -33,6 +33,7 @@ func TestAdviceNamesStoredDocumentsThatWouldBeRefused(t *testing.T) {
 	wide := exception(1, "ipv4 proto udp sport !=53|!=443")
 	st, err := policy.NewState().Apply(policy.Entry{Index: 1, At: now}, []policy.Change{
 		&policy.PutLevel{Level: policy.LevelMax},
+		&policy.PutDocument{Document: &inventory.Scrubber{Name: "dc1", HealthCheck: inventory.HealthCheck{URL: "http://192.0.2.50/?token=x"}}},
 		router("inside", "192.0.2.1", 65001), router("outside", "192.0.2.2", 65010), wide, exception(2, "ipv4 proto udp sport !=53&!=443"),
 	})
 	if err != nil {
@@ -42,7 +43,7 @@ func TestAdviceNamesStoredDocumentsThatWouldBeRefused(t *testing.T) {
 	for _, advice := range refusableDocumentAdvice(st, 65001) {
 		got[advice.GetKind()] = advice.GetNames()
 	}
-	want := map[string][]string{"router_needs_ibgp": {"outside"}, "ambiguous_exception": {wide.Exception.ID()}}
+	want := map[string][]string{"router_needs_ibgp": {"outside"}, "health_check_in_clear": {"dc1"}, "ambiguous_exception": {wide.Exception.ID()}}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("advice (-want +got):\n%s", diff)
 	}

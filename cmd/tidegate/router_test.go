@@ -96,3 +96,17 @@ func TestApplyRefusesRouterThatNeedsIBGP(t *testing.T) {
 		}
 	}
 }
+
+// TestPlanRefusesHealthCheckWithTokenInClear only plans, so that no scrubber is ever checked.
+func TestPlanRefusesHealthCheckWithTokenInClear(t *testing.T) {
+	s := newShell(t)
+	for url, want := range map[string]int{
+		"http://192.0.2.50/?token=hunter2": 2, "https://192.0.2.50/?token=hunter2": 0, "http://127.0.0.1/?token=hunter2": 0, "http://192.0.2.50/health": 0,
+	} {
+		document := "{kind: Scrubber, name: dc1, ipv4: {next_hop: 192.0.2.50}, capacity: 40Gbps, health_check: {url: '" + url + "'}}"
+		code, _, stderr := s.run(s.pki.Admin, document, "plan", "-f", "-")
+		if code != want || strings.Contains(stderr, "its query") != (want != 0) {
+			t.Errorf("plan with %s: exit code %d and %q, want %d", url, code, stderr, want)
+		}
+	}
+}

@@ -142,6 +142,7 @@ func (w *Watcher) runCheck(ctx context.Context, t *checkState, check inventory.H
 	c.At = now
 	c.Count++
 	if problem != "" && c.Count == record.FailedChecks {
-		w.deps.Logger.Warn("scrubber health check failed", "scrubber", c.Name, "url", c.URL, "error", problem)
+		_, host, _ := check.Endpoint() // The rest of the URL may hold a token.
+		w.deps.Logger.Warn("scrubber health check failed", "scrubber", c.Name, "host", host, "error", problem)
 	}
 }

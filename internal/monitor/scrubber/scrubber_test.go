@@ -141,6 +141,22 @@ func putScrubber(name string) policy.Change {
 	return &policy.PutDocument{Document: &inventory.Scrubber{Name: name, Capacity: 10e9 / 8, HealthCheck: inventory.HealthCheck{URL: name}}}
 }
 
+func TestFailedCheckLogsOnlyHost(t *testing.T) {
+	var log strings.Builder
+	w := NewWatcher(Deps{
+		Probe:  func(context.Context, inventory.HealthCheck) error { return errors.New("refused") },
+		Logger: slog.New(slog.NewTextHandler(&log, nil)),
+	})
+	check := inventory.HealthCheck{URL: "https://192.0.2.50/hunter2?token=hunter2"}
+	state := &checkState{check: record.ScrubberCheck{Name: "dc1", URL: check.URL}}
+	for range record.FailedChecks {
+		w.runCheck(t.Context(), state, check)
+	}
+	if got := log.String(); !strings.Contains(got, "192.0.2.50") || strings.Contains(got, "hunter2") {
+		t.Errorf("log = %q, want the host without the path and the query", got)
+	}
+}
+
 // TestLeaderCountsConsecutiveScrubberChecks checks that only the leader probes, that a hanging
 // check does not delay the others, and that the count of consecutive results restarts when the
 // result changes or a new term begins.
