@@ -114,6 +114,9 @@ func applyDocuments(ctx context.Context, a *cli.App, p *output.Printer, req *pb.
 		a.Timeout = max(a.Timeout, api.PartsTimeout)
 	}
 	return a.WithClientAndTimeout(ctx, func(ctx context.Context, c *client.Client) error {
+		if err := checkUnmergedImports(ctx, a, c, req.GetDocuments()); err != nil {
+			return err
+		}
 		r, err := c.Apply(ctx, req)
 		if err != nil {
 			return client.LocateViolations(err, loaded)
@@ -158,6 +161,9 @@ func PlanCommand(a *cli.App) *cobra.Command {
 				}
 			}
 			return a.WithClientAndTimeout(ctx, func(ctx context.Context, c *client.Client) error {
+				if err := checkUnmergedImports(ctx, a, c, docs); err != nil {
+					return err
+				}
 				plan := &pb.PlanRequest{Documents: docs, Deletes: deletes, Prune: f.Prune, AllowRemovals: f.AllowRemovals}
 				if err := warnOfUnprotectedSubnets(ctx, a, c, saved, plan); err != nil {
 					return err
