@@ -62,6 +62,8 @@ type Pool struct {
 	mu       sync.Mutex // guards the fields below
 	attached []*Store
 	failed   map[*Store]time.Time
+	// everAttached stays set when the collector leaves, so that its loss counts as a failure.
+	everAttached bool
 }
 
 // NewPool returns a Pool of the collectors in cfg.URLs.
@@ -106,6 +108,7 @@ func (p *Pool) Attach(ctx context.Context, id, tlsHost string, conn net.Conn) er
 	store := &Store{url: "https://" + address, client: newHTTPClient(client), now: p.cfg.Now, offeredBy: id}
 	p.mu.Lock()
 	p.attached = append(p.attached, store)
+	p.everAttached = true
 	p.mu.Unlock()
 
 	<-ctx.Done()
@@ -145,6 +148,13 @@ func Stores(store flow.Store) (stores []flow.Store) {
 	return stores
 }
 
+// Absent reports whether the pool has never had a collector, neither from the config file nor attached.
+func (p *Pool) Absent() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.configured) == 0 && !p.everAttached
+}
+
 // Sum implements flow.Store.
 func (p *Pool) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, error) {
 	if err := q.Check(); err != nil {
@@ -181,6 +191,10 @@ func queryAny[A any](ctx context.Context, p *Pool, hourly bool, ask func(context
 	defer cancel()
 	queue, leftOut := p.candidates(!hourly)
 	results := make(chan result[A], len(queue))
+	if len(queue) == 0 {
+		var none A
+		return none, errors.New("no collector that the node may query is connected")
+	}
 	var waiting []*Store
 	var unreachable, refusal error
 	lacks := 0 // of the collector that was asked last

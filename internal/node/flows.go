@@ -133,10 +133,23 @@ func (f Flows) hasStore() bool {
 // flowStore returns a client for the configured flow store, or nil if there is none.
 func (w *wiring) flowStore(reports *collectorhealth.Registry) flow.Store {
 	password, _ := w.n.secret(w.n.cfg.Flows.ClickHouse.PasswordSecret)
-	return w.n.cfg.Flows.openStore(password, collector.PoolConfig{
+	return w.n.cfg.Flows.openStore(password, w.poolConfig(reports))
+}
+
+// incidentFlowStore returns the store for the harm check and for the effect of rules. Without a
+// configured one, it consists of the collectors that connect to this node.
+func (w *wiring) incidentFlowStore(configured flow.Store, reports *collectorhealth.Registry) flow.Store {
+	if configured != nil {
+		return configured
+	}
+	return collector.NewPool(w.poolConfig(reports))
+}
+
+func (w *wiring) poolConfig(reports *collectorhealth.Registry) collector.PoolConfig {
+	return collector.PoolConfig{
 		Keys: w.keys.Client, Now: wallClock(), Assess: reports.Assess,
 		Trusts: func(id string) bool { return reports.Trusts(w.controller.State(), id) },
-	})
+	}
 }
 
 // tunnelReceiver returns the function that adds the connections from collectors to a flow store, or

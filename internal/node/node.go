@@ -303,7 +303,8 @@ func (w *wiring) buildComponents() ([]component, error) {
 	}
 	past := newHistory(cfg, incidents, w.controller, log)
 	prober := w.newProber()
-	scheduler := w.newIncidentScheduler(incidents, past, store, detectors, prober)
+	incidentFlows := w.incidentFlowStore(store, detectors)
+	scheduler := w.newIncidentScheduler(incidents, past, incidentFlows, detectors, prober)
 	settings := &peerSettings{w: w, digests: cfg.sharedDigests(w.n.secrets), local: newLocalReceivers(&w.n.cfg)}
 	server, err := api.New(api.Config{
 		Cluster: cfg.Cluster.Name, Version: w.n.deps.Version, ASN: cfg.BGP.ASN, RouterID: cfg.BGP.RouterID, Limits: cfg.Limits,
@@ -315,7 +316,7 @@ func (w *wiring) buildComponents() ([]component, error) {
 		Traffic: incidents, Links: links, Flows: store, FlowsProblem: watcher.Problem, LoadProblem: loads.Problem, Letters: w.linkMailTemplates(),
 		Counters: polled.Store, Elapsed: polled.Elapsed, Collectors: detectors, History: past, Scheduler: scheduler,
 		HasAlertReceiver: cfg.Alerts.hasReceiver(), Probes: prober, Transit: transits,
-		Members: &w.others, Now: wallClock(), ReceiveTunnel: tunnelReceiver(store),
+		Members: &w.others, Now: wallClock(), ReceiveTunnel: tunnelReceiver(incidentFlows),
 		Settings: settings, DefaultPolicies: defaultPolicies(),
 		TestAlert: func(ctx context.Context, severity, by string) []*pb.AlertDelivery {
 			return settings.router.Notifier().Test(ctx, severity, by)

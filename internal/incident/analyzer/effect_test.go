@@ -533,6 +533,35 @@ func TestEffectIsUnknownWithoutFlowStore(t *testing.T) {
 	})
 }
 
+// lateStore is a flow store whose collector connects at some time.
+type lateStore struct {
+	*testLeader
+	connected atomic.Bool
+}
+
+func (s *lateStore) Absent() bool { return !s.connected.Load() }
+
+// TestFlowStoreCountsOnceCollectorConnects checks that a store without a collector is neither queried
+// nor reported as failing, and that it is used as soon as it has one.
+func TestFlowStoreCountsOnceCollectorConnects(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := newTestLeader(t)
+		store := &lateStore{testLeader: w}
+		w.startAnalyzer(store)
+		w.setFlood(sim.ReflectionFlood())
+		w.report(host, 2.5)
+		w.wait(8 * time.Second)
+		if e := w.incidents.List(w.State(), "", time.Now())[0].Effect; e.NoAttack != "the leader has no flow store" {
+			t.Errorf("without a collector, effect = %+v, want it to name the missing flow store", e)
+		}
+		store.connected.Store(true)
+		w.wait(8 * time.Second)
+		if e := w.incidents.List(w.State(), "", time.Now())[0].Effect; e.Passed != 1 {
+			t.Errorf("with a collector, effect = %+v, want Passed = 1", e)
+		}
+	})
+}
+
 // TestOnlyLargestAttacksAreSampled reports 250 attacks. The number of flow queries must stay
 // bounded, and the smallest attack must be excluded because it is not among the 200 largest.
 func TestOnlyLargestAttacksAreSampled(t *testing.T) {

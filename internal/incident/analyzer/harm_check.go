@@ -192,9 +192,9 @@ func (h *harmCheck) tick(now time.Time) {
 }
 
 // failureReason returns a clause that explains why harm may go unnoticed. It returns "" if the
-// check works, or if no flow store is configured.
+// check works, or if the node has no flow store.
 func (h *harmCheck) failureReason(now time.Time) string {
-	if h.deps.Scheduler.store == nil {
+	if !h.deps.Scheduler.hasStore() {
 		return ""
 	}
 	overdue := func(last time.Time) bool { return now.Sub(last) > maxMissedChecks*h.intervalBetweenChecks() }
@@ -283,7 +283,7 @@ func (h *harmCheck) intervalBetweenChecks() time.Duration {
 // next returns the screening job if it is due, and otherwise the check of the most overdue suspect.
 // It returns nil if no job may start.
 func (h *harmCheck) next(now time.Time) *job {
-	if h.suspects == nil || h.deps.Scheduler.store == nil {
+	if h.suspects == nil || !h.deps.Scheduler.hasStore() {
 		return nil
 	}
 	if j := h.nextScreeningJob(now); j != nil || !h.throttle.isFree(now) {

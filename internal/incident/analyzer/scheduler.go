@@ -147,6 +147,15 @@ func (s *Scheduler) wakeUp() {
 	}
 }
 
+// hasStore reports whether there is a flow store. One that waits for its first collector does not
+// count, because the network may have none.
+func (s *Scheduler) hasStore() bool {
+	if waiting, ok := s.store.(interface{ Absent() bool }); ok {
+		return !waiting.Absent()
+	}
+	return s.store != nil
+}
+
 // isStoreInMemory reports whether the flow store is a live, in-memory store. A store on disk is
 // queried less often.
 func (s *Scheduler) isStoreInMemory() bool {

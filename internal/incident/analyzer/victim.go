@@ -139,7 +139,7 @@ func (w *watcher) syncVictims(s *policy.State, now time.Time) {
 	listed, w.overflow = w.deps.Incidents.Victims(s, now)
 	next := map[string]*victim{}
 	for rank, one := range listed {
-		if w.deps.Scheduler.store == nil {
+		if !w.deps.Scheduler.hasStore() {
 			const why = "this node has no flow store, so the composition, the usual traffic and the services are unknown"
 			w.deps.Incidents.SetMeasurement(s, one, incident.Measurement{Description: &pb.AttackSummary{Missing: []string{why}}})
 			continue

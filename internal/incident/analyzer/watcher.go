@@ -157,7 +157,7 @@ func (w *watcher) tick(now time.Time) {
 func (w *watcher) publishEffects(now time.Time) {
 	next := incident.Effects{Attacks: map[incident.Key]*incident.Effect{}, Mitigations: map[record.MitigationID]*incident.Effect{}}
 	switch {
-	case w.deps.Scheduler.store == nil:
+	case !w.deps.Scheduler.hasStore():
 		next.Others = incident.UnknownEffect("the leader has no flow store")
 	case w.overflow:
 		next.Others = incident.UnknownEffect(fmt.Sprintf("only the %d largest attacks are estimated", incident.MaxVictims))
