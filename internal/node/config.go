@@ -143,7 +143,16 @@ func (c Config) IsSingleNode() bool { return len(c.Cluster.Members) <= 1 }
 
 // ReadConfig reads and validates a node's config file. It returns validation problems as a
 // *strict.Error with one line per problem.
-func ReadConfig(file string) (Config, error) {
+func ReadConfig(file string) (Config, error) { return readConfig(file, readTopLevel) }
+
+// ReadSpeakerConfig is like ReadConfig, but reads only the sections that RunSpeaker uses. A mistake in
+// another section must not keep the speaker from announcing its rules.
+func ReadSpeakerConfig(file string) (Config, error) { return readConfig(file, readSpeakerSections) }
+
+// sectionsReader reads the top level of a config file whose relative paths start at dir.
+type sectionsReader func(s *strict.Section, dir string) Config
+
+func readConfig(file string, read sectionsReader) (Config, error) {
 	data, err := readFileLimited(file)
 	if err != nil {
 		if errors.Is(err, fs.ErrNotExist) {
@@ -155,7 +164,7 @@ func ReadConfig(file string) (Config, error) {
 	if err != nil {
 		return Config{}, fmt.Errorf("cannot determine the directory of %q: %w", file, err)
 	}
-	cfg, err := ParseConfig(file, dir, data)
+	cfg, err := parseConfig(file, dir, data, read)
 	if err == nil {
 		cfg.File = file
 	}
@@ -179,6 +188,10 @@ func readFileLimited(name string) ([]byte, error) {
 // ParseConfig is like ReadConfig, but parses data that was already read from file. It resolves
 // relative paths against dir.
 func ParseConfig(file, dir string, data []byte) (Config, error) {
+	return parseConfig(file, dir, data, readTopLevel)
+}
+
+func parseConfig(file, dir string, data []byte, read sectionsReader) (Config, error) {
 	r := strict.NewReader(file)
 	if len(data) > maxConfigSize {
 		r.AddProblem(nil, "", "the file is longer than 1 MiB; is it a config file?")
@@ -188,20 +201,16 @@ func ParseConfig(file, dir string, data []byte) (Config, error) {
 	if !ok {
 		return Config{}, r.Err()
 	}
-	c := readTopLevel(top, dir)
+	c := read(top, dir)
 	if err := r.Err(); err != nil {
 		return Config{}, err
 	}
 	return c, nil
 }
 
-func readTopLevel(s *strict.Section, dir string) Config {
-	c := Config{
-		Node:    readName(s, "node"),
-		DataDir: resolvePath(dir, s.Text("data_dir")),
-		API:     readListenAddress(s, "api", DefaultAPI),
-		HTTP:    readListenAddress(s, "http", DefaultHTTP),
-	}
+// readSpeakerSections reads the sections that both the node and its speaker use.
+func readSpeakerSections(s *strict.Section, dir string) Config {
+	c := Config{Node: readName(s, "node"), DataDir: resolvePath(dir, s.Text("data_dir"))}
 	if c.DataDir == "" {
 		s.AddProblem("data_dir", "is missing; write the directory for this node's raft log, e.g. /var/lib/tidegate")
 	}
@@ -213,7 +222,6 @@ func readTopLevel(s *strict.Section, dir string) Config {
 	} else {
 		s.AddProblem("bgp", "is missing; write bgp: {asn: 65001, router_id: 192.0.2.1}")
 	}
-	c.Secrets = readSecrets(s, dir)
 	if cl, ok := s.Subsection("cluster"); ok {
 		c.Cluster = readCluster(cl, dir, c.Node)
 	} else {
@@ -227,6 +235,15 @@ func readTopLevel(s *strict.Section, dir string) Config {
 	if err := remote.CheckPath(c.SpeakerSocket()); err != nil && c.DataDir != "" {
 		s.AddProblem("speaker", "%s; use a shorter path, e.g. speaker: {socket: /run/tidegate/%s.sock}", err, c.Node)
 	}
+	c.Log = readLog(s)
+	return c
+}
+
+func readTopLevel(s *strict.Section, dir string) Config {
+	c := readSpeakerSections(s, dir)
+	c.API = readListenAddress(s, "api", DefaultAPI)
+	c.HTTP = readListenAddress(s, "http", DefaultHTTP)
+	c.Secrets = readSecrets(s, dir)
 	c.REST = readREST(s, c.Secrets)
 	c.History = readHistory(s)
 	c.Mail = readMail(s, dir, c.Secrets)
@@ -237,7 +254,6 @@ func readTopLevel(s *strict.Section, dir string) Config {
 	c.Counters = readCounters(s, dir, c.Secrets, c.SNMP)
 	c.Probes = readProbes(s)
 	validateDistinctAddresses(s, c)
-	c.Log = readLog(s)
 	c.Limits = readLimits(s)
 	s.RejectUnknownKeys()
 	return c

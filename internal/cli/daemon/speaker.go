@@ -142,9 +142,9 @@ run it as a separate service, which keeps running while the node is restarted or
 			if at.config == "" {
 				return &client.UsageError{Text: "--config is missing; specify the node's config file with --config FILE"}
 			}
-			cfg, err := cli.ReadNodeConfig(at.config)
+			cfg, err := node.ReadSpeakerConfig(at.config)
 			if err != nil {
-				return err
+				return &client.UsageError{Text: err.Error()}
 			}
 			grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard))
 			// Ignore SIGPIPE, because the log may go to the pipe of a node that has been killed,
