@@ -69,6 +69,83 @@ func TestRouterSetupGivesLinuxRouterPasswordAndCertificate(t *testing.T) {
 	}
 }
 
+const (
+	// linuxRouter is a Router document without its closing brace.
+	linuxRouter = "{kind: Router, name: edge1, address: 192.0.2.11, asn: 65001, group: edge, profile: linux-edge, accept_untested: true, " +
+		"validation: disabled-by-import-policy, max_prefix: 100"
+	setUpLinuxRouter = "router setup edge1 --format enforce -f DIR/router.yaml --asn 65001 --node n1=192.0.2.1,n2=192.0.2.2 --out DIR/edge1 "
+)
+
+// TestRouterInServiceGetsOnlyPassword checks that a router gets a password before its document names
+// one, that its config file stays, and that the document is changed last.
+func TestRouterInServiceGetsOnlyPassword(t *testing.T) {
+	const edited = "untracked: [203.0.113.0/24]\n"
+	d := workDir{t, t.TempDir()}
+	d.run(0, "init --dir DIR --name n1 --asn 65001 --address 127.98.1.1")
+	d.write("router.yaml", linuxRouter+"}")
+	d.write("edge1/enforce.yaml", edited)
+	output := d.run(0, setUpLinuxRouter+"--config DIR/node.yaml --password-only")
+	rest := output
+	for _, step := range []string{"to the other nodes", "restart each node", "tar -c enforce.password)", "add password_file", "stop tidegate-enforce", "password_secret: edge1"} {
+		var found bool
+		if _, rest, found = strings.Cut(rest, step); !found {
+			t.Fatalf("the step %q is missing or too early in: %s", step, output)
+		}
+	}
+	files := d.files()
+	if got := files["edge1/enforce.yaml"]; got != edited {
+		t.Errorf("enforce.yaml = %q, want %q", got, edited)
+	}
+	if got, want := files["edge1/enforce.password"], files["secrets/edge1"]; got == "" || got != want {
+		t.Errorf("the router has the password %q, want the node's %q", got, want)
+	}
+}
+
+// TestRouterSetupServesDeployedSite checks that a router gets its certificate from the site's CA, and
+// its password from the settings that all nodes share.
+func TestRouterSetupServesDeployedSite(t *testing.T) {
+	const (
+		deploy = "init --deploy --dir DIR/site --name n1 --asn 65001 --address 192.0.2.1 --member n2=192.0.2.2"
+		setUp  = setUpLinuxRouter + "--outside eth1 --config DIR/site/n1/node.yaml"
+	)
+	d := workDir{t, t.TempDir()}
+	d.run(0, deploy)
+	d.write("router.yaml", linuxRouter+", password_secret: edge1}")
+	if got := d.run(1, setUp); !strings.Contains(got, "in your --settings file") {
+		t.Errorf("without the secret, router setup says %q, want it to name the settings", got)
+	}
+	d.write("password", "the-password\n")
+	d.write("settings.yaml", "secrets: {edge1: password}\n")
+	d.run(0, deploy+" --settings DIR/settings.yaml")
+	d.run(0, setUp)
+	d.run(0, "check --config DIR/edge1/enforce.yaml")
+	files := d.files()
+	if got := files["edge1/enforce.password"]; got != "the-password\n" {
+		t.Errorf("the router has the password %q, want that of the settings", got)
+	}
+	if got := files["edge1/enforce-tls/ca.pem"]; got == "" || got != files["site/n2/tls/ca.pem"] {
+		t.Errorf("the router trusts the CA %q, want that of the nodes", got)
+	}
+}
+
+// TestSpeakerIgnoresSectionsOfNode checks that a refused alerts section does not stop the speaker.
+// The speaker gets as far as its data directory, which is a file, so that it does not run.
+func TestSpeakerIgnoresSectionsOfNode(t *testing.T) {
+	const file = "node: n1\ndata_dir: node.yaml\nalerts: {alertmanager: ['http://192.0.2.9/?token=x']}\n"
+	d := workDir{t, t.TempDir()}
+	d.write("node.yaml", file+"bgp: {asn: 65001, router_id: 192.0.2.1}\nspeaker: {socket: /tmp/unused}\n")
+	if got := d.run(2, "check --offline --config DIR/node.yaml"); !strings.Contains(got, "in clear") {
+		t.Errorf("check says %q, want it to refuse the alerts section", got)
+	}
+	if got := d.run(1, "speaker run --config DIR/node.yaml"); !strings.Contains(got, "cannot create data directory") {
+		t.Errorf("the speaker says %q, want it to accept the file", got)
+	}
+	d.write("node.yaml", file)
+	if got := d.run(2, "speaker run --config DIR/node.yaml"); !strings.Contains(got, "bgp: is missing") {
+		t.Errorf("the speaker says %q, want it to miss its own section", got)
+	}
+}
+
 // TestCheckNamesWhatServicesRefuse checks the files of the enforcer and the collector on a machine
 // without a node.
 func TestCheckNamesWhatServicesRefuse(t *testing.T) {
@@ -83,6 +160,7 @@ func TestCheckNamesWhatServicesRefuse(t *testing.T) {
 		{"the enforcer refuses it too", "router enforce", "enforce.yaml", router, 2, "password_file: is missing"},
 		{"a BGP password", "check", "enforce.yaml", router + "password_file: password", 0, "ok enforcer"},
 		{"no BGP password by choice", "check", "enforce.yaml", router + "allow_no_password: true", 0, "ok enforcer"},
+		{"no certificate to report with", "check", "enforce.yaml", router + "password_file: password\nreport: {servers: ['192.0.2.1:7400'], tls_dir: gone}", 2, "rule status reporting"},
 		{"flows from anywhere", "check", "flows.env", `OPTIONS="--listen 192.0.2.1:2055"`, 2, "needs --from"},
 		{"flows from routers", "check", "flows.env", `OPTIONS="--detect --server n1:7400 --listen 192.0.2.1:2055 --from '192.0.2.0/24'"`, 0, "ok collector"},
 		{"an ambiguous rate", "check", "flows.env", `OPTIONS="--detect --detect-config=detect.yaml"`, 2, "write 1Mbps or 1000Mbps"},

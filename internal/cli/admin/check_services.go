@@ -8,6 +8,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/cli/daemon"
 	"github.com/tidegate/tidegate/internal/cli/newnode"
+	"github.com/tidegate/tidegate/internal/cli/routers"
 	"github.com/tidegate/tidegate/internal/node"
 	"github.com/tidegate/tidegate/internal/router/enforcer"
 )
@@ -58,9 +59,5 @@ func checkCollectorFile(file string) (caution string, err error) {
 }
 
 func checkEnforcerFile(file string) (caution string, err error) {
-	cfg, err := enforcer.LoadService(file)
-	if err != nil {
-		return "", err
-	}
-	return "", cfg.CheckPassword()
+	return "", routers.CheckEnforcerFile(file)
 }

@@ -63,6 +63,16 @@ func (p *ClusterSpec) WriteDeployment() (changed []string, err error) {
 	return slices.Sorted(maps.Keys(after)), nil
 }
 
+// SiteOf returns the directory in which WriteDeployment generated the node's config file, or "" if
+// the file is not part of such a directory.
+func SiteOf(cfg *node.Config) string {
+	site := filepath.Join(filepath.Dir(cfg.File), "..")
+	if _, err := os.Stat(filepath.Join(site, generatedFile)); err != nil {
+		return ""
+	}
+	return site
+}
+
 // deploymentTexts returns the nodes' config files and collector options, by path. All nodes list all
 // members and none has join: true, so the same file founds the cluster and later rejoins it.
 func (p *ClusterSpec) deploymentTexts(nodes []Node) (map[string]string, error) {

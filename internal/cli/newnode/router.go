@@ -37,7 +37,9 @@ type RouterFiles struct {
 // generates it, adds it to the node's config file, and returns the path of the new secret file.
 func (r RouterFiles) Write(cfg *node.Config) (created string, err error) {
 	authority := (&ClusterSpec{Dir: filepath.Dir(cfg.File)}).CADir()
-	if cfg.TLS == (node.TLSFiles{}) {
+	if site := SiteOf(cfg); site != "" {
+		authority = (&ClusterSpec{Dir: site}).CADir()
+	} else if cfg.TLS == (node.TLSFiles{}) {
 		authority = cfg.OwnPKIDirs().Authority
 	}
 	if _, err := pki.ReadCA(authority); err != nil {
@@ -60,7 +62,24 @@ func (r RouterFiles) Write(cfg *node.Config) (created string, err error) {
 	if err := errors.Join(own.chownAll(tls), own.replaceFile(filepath.Join(r.Dir, routerConfigFile), r.Config)); err != nil || r.Secret == "" {
 		return "", err
 	}
+	return r.WritePassword(cfg)
+}
+
+// WritePassword is like Write, but writes only the password, and needs no CA.
+func (r RouterFiles) WritePassword(cfg *node.Config) (created string, err error) {
 	file, listed := cfg.Secrets[r.Secret]
+	if !listed && SiteOf(cfg) != "" {
+		// Only init can give the secret to all nodes, and it refuses to update an edited file.
+		return "", fmt.Errorf("the nodes lack the secret %q; write a password to a file, list it under secrets in your --settings file, "+
+			"repeat tidegate init --deploy, and then this command", r.Secret)
+	}
+	own, err := lookupFileOwner()
+	if err != nil {
+		return "", err
+	}
+	if err := own.mkdir(r.Dir); err != nil {
+		return "", err
+	}
 	if !listed {
 		if file, err = generateSecret(own, cfg.File, r.Secret); err != nil {
 			return "", err

@@ -33,7 +33,8 @@ providers: the import policy for the nodes, the export policy for each provider,
 blocks these routes toward all other neighbours.
 
 For a Linux router, --out writes all files of its service. If the local node lacks the secret that
-password_secret names, it generates one and adds it to the node's config file.
+password_secret names, it generates one and adds it to the node's config file. For a router that is
+already in service, add --password-only, and follow the printed steps in order.
 
   tidegate router setup edge1 --format enforce --outside eth1 --out edge1
   tidegate router setup edge1 --format junos --inside ae10.0,ae11.0 > edge1.txt
@@ -67,8 +68,8 @@ type setupFlags struct {
 	clients []string
 	again   bool
 
-	keepInterfaces, noPassword bool
-	out, nodeConfig            string
+	keepInterfaces, noPassword, passwordOnly bool
+	out, nodeConfig                          string
 }
 
 func routerSetupCommand(a *cli.App) *cobra.Command {
@@ -146,6 +147,8 @@ func routerSetupCommand(a *cli.App) *cobra.Command {
 	c.Flags().StringVar(&f.out, "out", "", "write the config file, the BGP password and a certificate to this directory (enforce)")
 	c.Flags().StringVarP(&f.nodeConfig, "config", "c", "", "with --out: the node's config file (default: that of the local node)")
 	c.Flags().BoolVar(&f.noPassword, "allow-no-password", false, "accept BGP sessions without a password (enforce)")
+	c.Flags().BoolVar(&f.passwordOnly, "password-only", false, "with --out: write only the BGP password, for a router that is in service without one")
+	c.MarkFlagsMutuallyExclusive("password-only", "allow-no-password")
 	c.Flags().Uint32Var(&f.asn, "asn", 0, "AS number of the nodes (default: as reported by the nodes)")
 	return c
 }
@@ -205,6 +208,9 @@ func (f *setupFlags) validate() (setup.Format, error) {
 	}
 	if format != enforceFormat && (f.out != "" || f.noPassword) {
 		return "", &client.UsageError{Text: "--out and --allow-no-password apply only to --format enforce"}
+	}
+	if f.passwordOnly && f.out == "" {
+		return "", &client.UsageError{Text: "--password-only needs --format enforce and --out DIR"}
 	}
 	outside, inside := format.Lists()
 	outside = outside || format == enforceFormat

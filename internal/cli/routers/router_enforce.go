@@ -52,6 +52,23 @@ func routerEnforceCommand(a *cli.App) *cobra.Command {
 	return c
 }
 
+// CheckEnforcerFile returns an error if "tidegate router enforce" would refuse the config file, or
+// the password or the certificates that it names.
+func CheckEnforcerFile(file string) error {
+	cfg, err := enforcer.LoadService(file)
+	if err != nil {
+		return err
+	}
+	if err := cfg.CheckPassword(); err != nil || len(cfg.Report.Servers) == 0 {
+		return err
+	}
+	r, err := newEvidenceReporter(cfg.Report) // It does not connect yet.
+	if err != nil {
+		return err
+	}
+	return r.Close()
+}
+
 // RunEnforcer runs the nftables enforcer until ctx is done. If cfg names servers to report to, the
 // enforcer sends them the state of its rules.
 func RunEnforcer(ctx context.Context, a *cli.App, cfg enforcer.Config) (err error) {

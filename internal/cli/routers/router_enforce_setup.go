@@ -37,6 +37,7 @@ func (f *setupFlags) validateEnforcer(c *setup.Config) error {
 	case c.Secret == "" && !f.noPassword && !r.Address.IsLoopback():
 		problem = fmt.Sprintf("%s has no BGP password, so any process at a node's address could install rules; "+
 			"add password_secret: %[1]s to its Router document, and add --out DIR here to generate the password. "+
+			"If the router is already in service, leave the document as it is, and add --out DIR --password-only. "+
 			"If you trust those machines and the path, add --allow-no-password", r.Name)
 	default:
 		return nil
@@ -47,6 +48,9 @@ func (f *setupFlags) validateEnforcer(c *setup.Config) error {
 // renderEnforcerConfig returns the config file for "router enforce", and the steps that the
 // operator must do manually.
 func (f *setupFlags) renderEnforcerConfig(c *setup.Config) (text string, manualSteps []string, err error) {
+	if f.passwordOnly {
+		return "", nil, nil // The router keeps its config file.
+	}
 	if err := f.validateEnforcer(c); err != nil {
 		return "", nil, err
 	}
@@ -121,23 +125,42 @@ func reportAddress(n setup.Node, router netip.Addr) (address, step string) {
 }
 
 // writeEnforcerFiles writes the config file text and the router's credentials to the directory that
-// --out names. It returns the steps that remain for the operator.
+// --out names, or only the password with --password-only. It returns the steps that remain for the
+// operator, in order.
 func (f *setupFlags) writeEnforcerFiles(a *cli.App, c *setup.Config, text string) (steps []string, err error) {
 	cfg, err := cli.ReadNodeConfig(cmp.Or(f.nodeConfig, filepath.Join(cmp.Or(a.SystemNodeDir, newnode.SystemDir), newnode.FileName)))
 	if err != nil {
 		return nil, &client.UsageError{Text: "--out needs the config file of the node that has the CA; name it with --config: " + err.Error()}
 	}
 	files := newnode.RouterFiles{Dir: f.out, Router: c.Router.Name, Secret: c.Secret, Config: text}
-	created, err := files.Write(&cfg)
+	write, copied := files.Write, "enforce*"
+	if f.passwordOnly {
+		files.Secret = cmp.Or(c.Secret, c.Router.Name)
+		write, copied = files.WritePassword, newnode.RouterPasswordFile
+	}
+	created, err := write(&cfg)
 	if err != nil {
 		return nil, err
 	}
 	if created != "" && len(c.Nodes) > 1 {
-		steps = append(steps, fmt.Sprintf("copy the new password %s to the other nodes, and list it as %s under secrets in their config files", created, c.Secret))
+		steps = append(steps, fmt.Sprintf("copy the new password %s to the other nodes, and list it as %s under secrets in their config files", created, files.Secret))
 	}
 	if created != "" {
 		steps = append(steps, "restart each node, so that it reads the new password: systemctl restart tidegate")
+	} else if f.passwordOnly {
+		steps = append(steps, fmt.Sprintf("make sure that every node lists the secret %s, and has been restarted since", files.Secret))
 	}
-	return append(steps, fmt.Sprintf("copy the files to the router with their owner: (cd %s && tar -c enforce*) | ssh root@%s tar -xC %s",
-		f.out, c.Router.Address, filepath.Dir(enforcer.DefaultServiceFile))), nil
+	target := filepath.Dir(enforcer.DefaultServiceFile)
+	steps = append(steps, fmt.Sprintf("copy the files to the router with their owner: (cd %s && tar -c %s) | ssh root@%s tar -xC %s",
+		f.out, copied, c.Router.Address, target))
+	if newnode.SiteOf(&cfg) != "" { // A deployment host need not have the service's user.
+		steps = append(steps, "on the router, run: chown -R tidegate: "+filepath.Join(target, copied))
+	}
+	if f.passwordOnly {
+		// A node that closes its session withdraws its rules, but a stopped service keeps them.
+		steps = append(steps, fmt.Sprintf("add password_file: %s to %s on the router", newnode.RouterPasswordFile, enforcer.DefaultServiceFile),
+			fmt.Sprintf("last, and within expire_after (1m by default): stop tidegate-enforce, apply the Router document with password_secret: %s, "+
+				"and start tidegate-enforce", files.Secret))
+	}
+	return steps, nil
 }

@@ -59,7 +59,7 @@ func LoadService(file string) (Config, error) {
 func (c *Config) CheckPassword() error {
 	if c.PasswordFile == "" && !c.AllowNoPassword && !c.Listen.Addr().IsLoopback() {
 		return errors.New("password_file: is missing, so any process at a node's address could install rules; " +
-			"add password_secret to the Router document and run tidegate router setup --out again, " +
+			"run tidegate router setup NAME --format enforce --out DIR --password-only on a node and follow its steps, " +
 			"or write allow_no_password: true if you trust those machines and the path")
 	}
 	_, err := c.readPassword()
