@@ -400,3 +400,28 @@ func TestRevisedEndCutsTheHoldDownShort(t *testing.T) {
 	w.must(record.Ended, reason.AttackOver, revisedEnd("b", 3))
 	w.expectPhase(record.Over, 0)
 }
+
+// TestWideSignatureHasAShortHoldDown checks that the discard of a wide signature soon ends after its
+// attack, unless the built-in detector watches it.
+func TestWideSignatureHasAShortHoldDown(t *testing.T) {
+	const wide, narrow = "ipv4 proto udp sport >=1024 len 100-1200", "ipv4 proto udp sport 19"
+	for name, tt := range map[string]struct {
+		id      string
+		matches []string
+		want    time.Duration
+	}{
+		"wide":                      {"a", []string{wide}, 15 * time.Second},
+		"wide beside narrow":        {"a", []string{narrow, wide}, 15 * time.Second},
+		"narrow with its fragments": {"a", []string{narrow, "ipv4 proto udp frag is-fragment"}, 5 * time.Minute},
+		"wide and watched":          {attack.BuiltInPrefix + "a", []string{wide}, 5 * time.Minute},
+	} {
+		w := signatureWorld(t, nil, &inventory.Policy{
+			Name: "held", Priority: 2, Require: inventory.RequireCleanSignature, Action: attack.Action{Kind: attack.Discard}, Quiet: 5 * time.Minute,
+		})
+		r := w.signatureSignal(tt.id, tt.matches...)
+		w.must(record.Mitigated, reason.Mitigated, r)
+		r.Signal.Kind = attack.SignalEnd
+		w.must(record.Ended, reason.AttackOver, r)
+		expectEqual(t, name+": hold-down time", tt.want, w.mitigation(1).EndsAt.Sub(w.now))
+	}
+}

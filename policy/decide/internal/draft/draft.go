@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -178,8 +179,8 @@ func (c *PolicySelection) NewDraft(s *policy.State, sig *selection.ReportedAttac
 		Confidence: sig.JointConfidence, MinConfidence: first.MinConfidence, holdDown: pol.Quiet, relax: pol.Relax,
 	}
 	p.Proposed = c.Proposed
-	if p.Proposed && p.Action.Kind == attack.Discard {
-		p.holdDown = min(p.holdDown, proposedDiscardHoldDown)
+	if p.Action.Kind == attack.Discard && (p.Proposed || c.hasUnwatchedWideSignature(sig.AttackID)) {
+		p.holdDown = min(p.holdDown, costlyDiscardHoldDown)
 	}
 	p.SoleDetector = sig.MeasuresOutcome() && s.IsSoleDetector(sig.Source)
 	for _, w := range sig.Warnings {
@@ -204,6 +205,14 @@ func (c *PolicySelection) NewDraft(s *policy.State, sig *selection.ReportedAttac
 		return nil, decision.Refuse(r)
 	}
 	return p, decision.Decision{}
+}
+
+// hasUnwatchedWideSignature reports whether one of the selected signatures could match any new
+// service, and the attack is not one of the built-in detector, which ends such a discard itself. A
+// signature for non-initial fragments does not count, because it accompanies an amplifier's port.
+func (c *PolicySelection) hasUnwatchedWideSignature(attackID string) bool {
+	isWide := func(g attack.Signature) bool { return attack.IsWide(g.Match) && !onlyNonInitialFragments(&g.Match) }
+	return !strings.HasPrefix(attackID, attack.BuiltInPrefix) && slices.ContainsFunc(c.Signatures, isWide)
 }
 
 // startReason returns the reason why the mitigation is started. Most signals start no mitigation,

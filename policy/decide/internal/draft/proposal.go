@@ -14,10 +14,10 @@ import (
 )
 
 const (
-	// proposedDiscardHoldDown is the longest hold-down time for a discard rule from a detector's
-	// proposal. It is short because such a rule also drops legitimate traffic for as long as it
-	// stays.
-	proposedDiscardHoldDown = 15 * time.Second
+	// costlyDiscardHoldDown is the longest hold-down time for a discard rule from a detector's
+	// proposal, or from a wide signature that no collector watches. It is short because such a rule
+	// may drop legitimate traffic for as long as it stays.
+	costlyDiscardHoldDown = 15 * time.Second
 	// LimitTolerance is the fraction by which a running rate limit may differ from the proposed
 	// one, so that sampling noise does not replace rules.
 	LimitTolerance = 0.05
