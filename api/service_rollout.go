@@ -93,6 +93,8 @@ func (s *rolloutService) SetMode(ctx context.Context, req *pb.SetModeRequest) (*
 		resp.Summary.Warnings = append(resp.Summary.Warnings, rollout.UnboundDetectors(st)...)
 		if order.Mode == inventory.DetectionObserve {
 			resp.Running = s.automaticMitigationIDs(st, order)
+		} else {
+			resp.Summary.Warnings = append(resp.Summary.Warnings, rollout.DetectorsOnTrial(st, s.deps.Collectors)...)
 		}
 		return resp, nil
 	})

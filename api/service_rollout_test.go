@@ -1,11 +1,14 @@
 package api_test
 
 import (
+	"slices"
+	"strings"
 	"testing"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/api/auth"
+	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -76,5 +79,56 @@ func TestObserveModeAppliesToEveryDetector(t *testing.T) {
 		if err != nil || l.fake.State().ActiveCount() != wantActive {
 			t.Errorf("%s: Report() = %v, %v; want %d active mitigations afterwards", mode, answer, err, wantActive)
 		}
+	}
+}
+
+// TestDetectorOnTrialStartsNoRule checks a detector whose document sets observe mode. Without
+// collectors it must stay in that mode when customers go live, and its verdicts must say so. With
+// collectors, the document only sets the mode of the network, which a command overrides.
+func TestDetectorOnTrialStartsNoRule(t *testing.T) {
+	for name, tt := range map[string]struct {
+		all, hasCollector bool
+		wantActive        int
+	}{
+		"a live customer":                {},
+		"all customers live":             {all: true},
+		"a live customer of a collector": {hasCollector: true, wantActive: 1},
+		"all customers of a collector":   {all: true, hasCollector: true, wantActive: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newLab(t, "n1")
+			l.loadSample()
+			document := &pb.Detector{Name: "new", Detection: &pb.DetectionSettings{Mode: "observe"}}
+			if _, err := putDocument(t, l, "trial", &pb.Document{Document: &pb.Document_Detector{Detector: document}}); err != nil {
+				t.Fatal(err)
+			}
+			conn := l.dial("n1", auth.Detector, "new")
+			if tt.hasCollector {
+				report := &pb.ReportCollectorRequest{Collector: &pb.Collector{Name: "paris", Started: timestamppb.Now()}, SentAt: timestamppb.Now()}
+				if _, err := pb.NewDetectionServiceClient(conn).ReportCollector(t.Context(), report); err != nil {
+					t.Fatal(err)
+				}
+			}
+			live := &pb.SetModeRequest{RequestId: "live", Reason: "test", Mode: "mitigate", All: tt.all}
+			if !tt.all {
+				for c := range l.fake.State().Customers() {
+					live.Customers = append(live.Customers, string(c.ID))
+				}
+			}
+			set, err := pb.NewRolloutServiceClient(l.dial("n1", auth.Operator, "alice")).SetMode(t.Context(), live)
+			warned := slices.ContainsFunc(set.GetSummary().GetWarnings(), func(a *pb.Advice) bool { return a.GetKind() == "detector_on_trial" })
+			if err != nil || warned == tt.hasCollector {
+				t.Errorf("SetMode() = %v, %v; want a warning of the trial = %v", set, err, !tt.hasCollector)
+			}
+			request := &pb.ReportRequest{Signals: []*pb.Signal{signal("a", 1, pb.SignalKind_SIGNAL_KIND_START)}}
+			answer, err := pb.NewSignalServiceClient(conn).Report(t.Context(), request)
+			if err != nil || l.fake.State().ActiveCount() != tt.wantActive {
+				t.Fatalf("Report() = %v, %v; want %d active mitigations afterwards", answer, err, tt.wantActive)
+			}
+			const want = "observe mode: it would have been mitigated"
+			if v := answer.GetVerdicts()[0]; !tt.hasCollector && (v.GetCode() != string(reason.Drill) || !strings.HasPrefix(v.GetText(), want)) {
+				t.Errorf("verdict = %v, want the code %s and a text that begins with %q", v, reason.Drill, want)
+			}
+		})
 	}
 }

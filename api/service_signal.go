@@ -17,6 +17,7 @@ import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller"
+	"github.com/tidegate/tidegate/internal/detect/rollout"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
@@ -128,6 +129,9 @@ func (s *signalService) evaluateOrForward(ctx context.Context, by auth.Caller, i
 	converted := make([]*pb.Verdict, len(verdicts))
 	for i, v := range verdicts {
 		converted[i] = convert.VerdictProto(v)
+		if v.Reason.Code == reason.Drill && !in[indexes[i]].GetDrill() {
+			converted[i].Text = incident.ObserveModeText(v.Reason.Text) // The detector sent no drill.
+		}
 		converted[i].ContradictedSignatures = s.matchesContradictedByRouters(&valid[i], in[indexes[i]], v)
 		converted[i].OverreachingSignatures = s.overblockingMatches(&valid[i], in[indexes[i]], v)
 		out[indexes[i]] = converted[i]
@@ -342,8 +346,9 @@ func (s *signalService) enforceObserveMode(detector string, signals []attack.Sig
 		return signals
 	}
 	signals = slices.Clone(signals)
+	onTrial := rollout.IsOnTrial(state, s.deps.Collectors, detector)
 	observed := func(target netip.Prefix) bool {
-		return detectionMode(state, detector, target) == inventory.DetectionObserve
+		return onTrial || detectionMode(state, detector, target) == inventory.DetectionObserve
 	}
 	for i := range signals {
 		signal := &signals[i]

@@ -71,6 +71,17 @@ func (s *State) DetectorMode(name string) inventory.DetectionMode {
 	return cmp.Or(s.StoredMode(ref), inventory.DetectionOf(document).Mode, s.StoredMode(inventory.DocumentRef{}))
 }
 
+// builtInDetector is the usual name of the built-in detector.
+const builtInDetector = "flows"
+
+// IsOnTrial reports whether a detector's own document sets observe mode, and it does not have the
+// usual name of the built-in one. Unless it has collectors, whose document sets the mode of the
+// network, such a detector starts no rule, whatever mode a command or a customer has set.
+func (s *State) IsOnTrial(detector string) bool {
+	document, _ := s.Document(inventory.DocumentRef{Kind: inventory.KindDetector, Name: detector})
+	return detector != builtInDetector && inventory.DetectionOf(document).Mode == inventory.DetectionObserve
+}
+
 // InObserveMode reports whether observe mode is set for the customer of m or, if the customer has
 // no mode, for the detector of m. See ModesBindAllDetectors.
 func (s *State) InObserveMode(m *record.Mitigation) bool {
@@ -106,14 +117,14 @@ func (s *State) KeepOtherDetectorsLive() []Change {
 // ObservesOtherDetectors reports whether observe mode is set for the network, for a customer, or for
 // a detector that does not have the usual name of the built-in one.
 func (s *State) ObservesOtherDetectors() bool {
-	const builtIn = "flows"
 	for c := range s.Customers() {
 		if s.CustomerMode(c) == inventory.DetectionObserve {
 			return true
 		}
 	}
 	for d := range s.Documents(inventory.KindDetector) {
-		if name := d.Ref().Name; name != builtIn && s.DetectorMode(name) == inventory.DetectionObserve {
+		name := d.Ref().Name
+		if s.IsOnTrial(name) || (name != builtInDetector && s.DetectorMode(name) == inventory.DetectionObserve) {
 			return true
 		}
 	}
@@ -154,18 +165,22 @@ func (s *State) pruneCustomerModeOverrides(before *State, d inventory.Document) 
 		return
 	}
 	for c := range before.Customers() {
-		if s.EndsOverride(c, inventory.DetectionOf(d).Mode) {
+		if s.EndsOverride(c, d) {
 			s.modes.Remove(documentKey(c.Ref()))
 		}
 	}
 }
 
-// EndsOverride reports whether the stored detection mode of customer c is removed when a Detector
-// document gets the mode given in the argument network. This is the case if a command for all
-// customers overrode the mode in the customer's document, and both documents now specify observe
-// mode. Otherwise that customer alone would keep a mode that neither document specifies. Ending an
-// override never switches a customer to mitigate mode.
-func (s *State) EndsOverride(c *inventory.Customer, network inventory.DetectionMode) bool {
+// EndsOverride reports whether the stored detection mode of customer c is removed when the Detector
+// document d gets its mode. This is the case if a command for all customers overrode the mode in the
+// customer's document, and both documents now specify observe mode. Otherwise that customer alone
+// would keep a mode that neither document specifies. Ending an override never switches a customer to
+// mitigate mode. The trial of another detector ends none, because that would stop all detectors.
+func (s *State) EndsOverride(c *inventory.Customer, d inventory.Document) bool {
+	if s.Level() >= Level9 && d.Ref().Name != builtInDetector {
+		return false
+	}
+	network := inventory.DetectionOf(d).Mode
 	forAll := s.StoredMode(inventory.DocumentRef{})
 	overridden := forAll != "" && s.StoredMode(c.Ref()) == forAll
 	return overridden && network == inventory.DetectionObserve && c.Detection.Mode == network

@@ -61,6 +61,11 @@ func sumSignatureEffects(signatures []attack.Signature) *SignatureEffect {
 	return &e
 }
 
+// ObserveModeText rewords the verdict on a signal in observe mode, which is evaluated as a drill.
+func ObserveModeText(verdict string) string {
+	return "observe mode: it " + format.WithoutDrillPrefix(verdict)
+}
+
 // storePreparedRules copies a signal's prepared rules into the report, so that an operator can
 // start them later. These are the detector's proposal and, in observe mode, its signatures.
 func (a *SignalRecord) storePreparedRules(sig *attack.Signal) {
@@ -84,7 +89,7 @@ func (a *SignalRecord) storePreparedRules(sig *attack.Signal) {
 	if !a.ObserveMode {
 		return
 	}
-	a.Verdict.Reason = ObserveModeCode.Textf("observe mode: it %s", format.WithoutDrillPrefix(a.Verdict.Reason.Text))
+	a.Verdict.Reason = ObserveModeCode.Textf("%s", ObserveModeText(a.Verdict.Reason.Text))
 	for _, one := range sig.Signatures {
 		a.Signatures = append(a.Signatures, formatMatch(one.Match))
 	}

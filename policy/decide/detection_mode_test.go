@@ -95,3 +95,25 @@ func TestUpgradeKeepsOtherDetectorsLive(t *testing.T) {
 		expectEqual(t, name+": bound after the next command", true, w.s.ModesBindAllDetectors())
 	}
 }
+
+// TestUpgradeKeepsAnOverriddenDetectorLive checks that a detector whose observe mode a command has
+// overridden does not go on trial when the level is raised.
+func TestUpgradeKeepsAnOverriddenDetectorLive(t *testing.T) {
+	w := worldAt(t, policy.LevelNetwork, baseDocs()...)
+	w.decide(applyOf(&inventory.Detector{Name: "fnm-1", Trust: 1, Detection: inventory.Detection{Mode: inventory.DetectionObserve}}))
+	w.must(record.Merged, reason.ModeSet, &decide.SetModeRequest{Mode: inventory.DetectionMitigate, All: true})
+	w.must(record.Merged, reason.Finalized, &decide.FinalizeRequest{Level: policy.Level9})
+	expectEqual(t, "bound after the raise", false, w.s.ModesBindAllDetectors())
+}
+
+// TestTrialOfADetectorKeepsCustomersLive checks that a customer which went live despite its document
+// stays live when another detector goes on trial.
+func TestTrialOfADetectorKeepsCustomersLive(t *testing.T) {
+	observing := inventory.Detection{Mode: inventory.DetectionObserve}
+	pilot := &inventory.Customer{ID: "pilot", Official: pfxs("198.18.7.0/24"), Detection: observing}
+	w := newWorld(t, append(baseDocs(), pilot)...)
+	w.must(record.Merged, reason.ModeSet, &decide.SetModeRequest{Mode: inventory.DetectionMitigate, All: true})
+	w.must(record.Merged, reason.ModeSet, &decide.SetModeRequest{Mode: inventory.DetectionMitigate, Customers: []string{"pilot"}})
+	w.must(record.Mitigated, reason.Applied, applyOf(&inventory.Detector{Name: "fnm-1", Trust: 1, Detection: observing}))
+	expectEqual(t, "the customer's mode", inventory.DetectionMitigate, w.s.CustomerMode(pilot))
+}

@@ -57,6 +57,24 @@ func UnboundDetectors(s *policy.State) []*pb.Advice {
 	return []*pb.Advice{{Kind: "observe_built_in_only", Text: text}}
 }
 
+// IsOnTrial reports whether a detector without collectors is in observe mode by its own document.
+// Neither a command nor a customer's mode overrides that.
+func IsOnTrial(s *policy.State, collectors *collectorhealth.Registry, detector string) bool {
+	return s.ModesBindAllDetectors() && s.IsOnTrial(detector) && !collectors.HasDetector(detector)
+}
+
+// DetectorsOnTrial returns advice that lists the detectors for which IsOnTrial is true.
+func DetectorsOnTrial(s *policy.State, collectors *collectorhealth.Registry) []*pb.Advice {
+	var names []string
+	for d := range s.Documents(inventory.KindDetector) {
+		if name := d.Ref().Name; IsOnTrial(s, collectors, name) {
+			names = append(names, name)
+		}
+	}
+	return collectorhealth.NewAdvice("detector_on_trial", names,
+		"Detectors that stay in observe mode: %s. To take one live, remove detection.mode from its Detector document.")
+}
+
 // capacityAdvice lists the selected customers that have neither a capacity nor ports in their
 // document.
 func capacityAdvice(s *policy.State, selected func(customer string) bool) []*pb.Advice {

@@ -15,15 +15,21 @@ import (
 func ApplyWarnings(s *policy.State, collectors *collectorhealth.Registry, applied []inventory.Document, removed []inventory.DocumentRef) (out []string) {
 	var ignored, dropped []string
 	changed := map[inventory.DetectionMode][]string{}
+	detectors := collectors.Detectors()
+	overridingMode := func(ref inventory.DocumentRef) inventory.DetectionMode {
+		if ref.Kind == inventory.KindDetector && IsOnTrial(s, collectors, ref.Name) {
+			return ""
+		}
+		return s.StoredMode(ref)
+	}
 	losesMode := func(ref inventory.DocumentRef) bool {
 		old, _ := s.Document(ref)
-		return inventory.DetectionOf(old).Mode != "" && s.StoredMode(ref) == ""
+		return inventory.DetectionOf(old).Mode != "" && overridingMode(ref) == ""
 	}
-	detectors := collectors.Detectors()
 	for _, d := range applied {
 		ref := d.Ref()
 		mode := inventory.DetectionOf(d).Mode
-		stored := s.StoredMode(ref)
+		stored := overridingMode(ref)
 		switch {
 		case mode == "" && losesMode(ref):
 			dropped = append(dropped, ref.String())
@@ -72,7 +78,7 @@ func customersKeepingMode(s *policy.State, documents []inventory.Document, detec
 			for c := range s.Customers() {
 				stored := s.StoredMode(c.Ref())
 				network := inventory.DetectionOf(d).Mode
-				if stored != "" && stored != network && !s.EndsOverride(c, network) {
+				if stored != "" && stored != network && !s.EndsOverride(c, d) {
 					ids = append(ids, string(c.ID))
 				}
 			}
