@@ -48,6 +48,9 @@ func (s *Server) UnaryInterceptor(ctx context.Context, req any, info *grpc.Unary
 	}
 	var resp any
 	if err == nil {
+		err = s.resolveCustomers(caller, req)
+	}
+	if err == nil {
 		err = s.scopeRequest(caller, req)
 	}
 	if err == nil {

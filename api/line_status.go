@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tidegate/tidegate/internal/incident"
+	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/internal/line/congestion"
 	"github.com/tidegate/tidegate/internal/line/probes"
 	"github.com/tidegate/tidegate/policy"
@@ -31,6 +32,37 @@ type lineStatus struct {
 	unprobed   probes.Unprobed
 	// measured is true if probes or port counters measure the line.
 	measured bool
+	// lossy is true if the probes show more loss than usual.
+	lossy bool
+}
+
+// confirmProbeLoss records that flow samples show a full line. That is the second source which
+// probe loss needs to count as congestion.
+func (l lineStatus) confirmProbeLoss() {
+	if l.lossy && l.assessment.GetState() == string(congestion.Unknown) {
+		l.assessment.State, l.assessment.Source, l.assessment.Unknown = string(congestion.Congested), string(congestion.ByProbes), ""
+	}
+}
+
+// whyLineIsUnknown explains why the evidence does not show the state of a line.
+func whyLineIsUnknown(w *congestion.Evidence) string {
+	switch p := w.Probes; {
+	case p.Silent:
+		return "no probe is answered, but traffic continues, so the router may filter the probes"
+	case p.Lossy:
+		return format.Percent(p.Loss()) + " of the probes are lost, but neither port counters nor the load confirm congestion, " +
+			"so the line may be faulty, or its router may limit replies"
+	case p.Queue:
+		return "the probes are delayed, but nothing confirms congestion"
+	case p.Clean:
+		return "the probes show no problem, but the port counters or the load contradict them"
+	case p.Sent > 0:
+		return "the probes are not conclusive yet"
+	case w.Port.Counted:
+		return "it is not probed, and its port counters are not conclusive"
+	default:
+		return "neither probes nor port counters measure it"
+	}
 }
 
 // lineStatusFunc returns a function that assesses the current state of a customer's line.
@@ -51,7 +83,10 @@ func (s *Server) lineStatusFunc(st *policy.State) func(*inventory.Customer) line
 			assessment.State = congestion.State(other.GetState())
 			assessment.Source = congestion.Source(other.GetSource())
 		}
-		out.assessment = incident.LineProto(assessment)
+		out.assessment, out.lossy = incident.LineProto(assessment), w.Probes.Lossy
+		if assessment.State == congestion.Unknown {
+			out.assessment.Unknown = whyLineIsUnknown(&w)
+		}
 		return out
 	}
 }

@@ -174,8 +174,8 @@ func (s *Server) refuseSourceNearProtected(c auth.Caller, m flowspec.Match) deci
 	return decide.Decision{Verdict: record.Verdict{Kind: record.Refused, Reason: reason.Reason{Code: reason.SourceProtected, Text: "there is protected space near source " + src.Prefix.String()}}}
 }
 
-// scopedStream applies scopeRequest to the messages received on a stream, and scopeResponse to the
-// messages sent.
+// scopedStream applies resolveCustomers and scopeRequest to the messages received on a stream, and
+// scopeResponse to the messages sent.
 type scopedStream struct {
 	grpc.ServerStream
 	server *Server
@@ -185,6 +185,9 @@ type scopedStream struct {
 // RecvMsg implements grpc.ServerStream.
 func (c *scopedStream) RecvMsg(m any) error {
 	if err := c.ServerStream.RecvMsg(m); err != nil {
+		return err
+	}
+	if err := c.server.resolveCustomers(c.caller, m); err != nil {
 		return err
 	}
 	return c.server.scopeRequest(c.caller, m)

@@ -84,6 +84,9 @@ func (s *trafficService) latestRecordedAttack(f history.Filter) *pb.GetAttackRes
 		out.Earlier = append(out.Earlier, one.GetAttack().GetFirstReported())
 	}
 	out.Incident = incident.ForDisplay(incidents[found[0]])
+	if a := out.GetSummary().GetAttack(); a != nil {
+		a.Mark = incident.FalseAlarmMark(out.GetIncident())
+	}
 	for i, one := range out.GetIncident().GetAttacks() {
 		out.Incident.Attacks[i] = attackSummaryForList(one)
 	}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"iter"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -44,7 +43,7 @@ type auditService struct {
 }
 
 // List returns the audit records that match the request.
-func (s *auditService) List(_ context.Context, req *pb.AuditServiceListRequest) (*pb.AuditServiceListResponse, error) {
+func (s *auditService) List(ctx context.Context, req *pb.AuditServiceListRequest) (*pb.AuditServiceListResponse, error) {
 	v := &convert.Violations{}
 	limit := int(req.GetLimit())
 	if limit > maxAuditRecords {
@@ -58,18 +57,22 @@ func (s *auditService) List(_ context.Context, req *pb.AuditServiceListRequest) 
 		limit = defaultAuditRecords
 	}
 	st := s.ctrl.State()
+	search, err := s.newAuditSearch(ctx, st, req)
+	if err != nil {
+		return nil, err
+	}
 	out := &pb.AuditServiceListResponse{Read: s.readInfo(st)}
 	if head, _ := st.AuditHead(); head != nil {
 		out.Newest, out.Oldest = head.Seq, oldestAuditSeq(st)
 	}
 	octets := 0
-	for r := range selectAuditRecords(st, req) {
+	for r := range selectAuditRecords(st, req, search) {
 		if len(out.GetRecords()) == limit || octets > maxAuditResponseBytes {
 			out.More = true
 			break
 		}
 		rec := auditRecordProto(r)
-		rec.Outcome = st.AuditOutcome(r)
+		rec.Outcome, rec.Subjects = st.AuditOutcome(r), search.subjectsOf(r)
 		octets += proto.Size(rec)
 		out.Records = append(out.Records, rec)
 	}
@@ -84,7 +87,7 @@ func oldestAuditSeq(st *policy.State) uint64 {
 }
 
 // selectAuditRecords yields the audit records that match req, in the requested order.
-func selectAuditRecords(st *policy.State, req *pb.AuditServiceListRequest) iter.Seq[*policy.AuditRecord] {
+func selectAuditRecords(st *policy.State, req *pb.AuditServiceListRequest, search *auditSearch) iter.Seq[*policy.AuditRecord] {
 	all := st.AuditFrom(req.GetAfter() + 1)
 	if req.GetNewestFirst() {
 		list := slices.Collect(all)
@@ -93,27 +96,11 @@ func selectAuditRecords(st *policy.State, req *pb.AuditServiceListRequest) iter.
 	}
 	return func(yield func(*policy.AuditRecord) bool) {
 		for r := range all {
-			if matchesAuditFilter(req, r) && !yield(r) {
+			if search.matches(r) && !yield(r) {
 				return
 			}
 		}
 	}
-}
-
-func matchesAuditFilter(req *pb.AuditServiceListRequest, r *policy.AuditRecord) bool {
-	role, _, _ := strings.Cut(string(r.By), "/")
-	kind := func(k policy.AuditKind) bool { return k.Kind == req.GetChange() }
-	// An object outside the raft log, such as an incident, is named only at the start of a difference.
-	describesObject := func(line string) bool { return strings.HasPrefix(line, req.GetObject()+":") }
-	switch {
-	case req.GetSince() != nil && r.At.Before(req.GetSince().AsTime()),
-		req.GetBy() != "" && req.GetBy() != string(r.By) && req.GetBy() != role,
-		req.GetChange() != "" && !slices.ContainsFunc(r.Kinds, kind),
-		req.GetObject() != "" && !slices.Contains(r.Objects, req.GetObject()) && !slices.ContainsFunc(r.Differences, describesObject),
-		req.GetWithoutLeases() && len(r.Kinds) == 1 && r.Kinds[0].Kind == "PutLease":
-		return false
-	}
-	return true
 }
 
 func auditRecordProto(r *policy.AuditRecord) *pb.AuditRecord {

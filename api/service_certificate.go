@@ -40,6 +40,12 @@ func (s *certificateService) ListCertificates(ctx context.Context, _ *pb.ListCer
 			})
 		}
 	}
+	if own := s.deps.Certificate; own != nil {
+		// Other nodes see a renewed certificate only when their connections are next opened.
+		out.Certificates = append(out.Certificates, &pb.Certificate{
+			Identity: "member/" + s.ctrl.Status().NodeID, Serial: own.Serial(), Expires: convert.TimeProto(own.Expires()), LastUsed: convert.TimeProto(s.deps.Now()),
+		})
+	}
 	if by.Via == "" { // If the call was forwarded, the forwarding node merges the lists.
 		out.Certificates = mergeCertificateUses(st, append(out.Certificates, s.certificatesOnOtherNodes(ctx, by)...))
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/api/internal/scope"
 	"github.com/tidegate/tidegate/internal/flow"
+	"github.com/tidegate/tidegate/internal/health"
 	"github.com/tidegate/tidegate/internal/incident/analyzer"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/internal/traffic/impact"
@@ -65,47 +66,74 @@ func (s *loadService) GetLoad(ctx context.Context, req *pb.GetLoadRequest) (*pb.
 	}
 	st := s.ctrl.State()
 	out := &pb.GetLoadResponse{Customer: cmp.Or(req.GetCustomer(), ownerOfTarget(st, targets)), Read: s.readInfo(st)}
-	if out.GetCustomer() != "" {
-		c, ok := st.Customer(inventory.CustomerID(out.GetCustomer()))
-		if !ok {
-			return nil, apierror.WithReason(codes.NotFound, apierror.ReasonNotFound, "there is no customer "+convert.Quote(out.GetCustomer())).Err()
-		}
-		out.CustomerName = c.Name
-		out.CapacityBitsPerSecond = 8 * float64(c.Bottleneck())
-		own := impact.OwnPrefixes(st, c)
-		if len(targets) > 0 {
-			own = space.Intersect(own, targets)
-		}
-		if len(own) == 0 && len(targets) > 0 {
+	if out.GetCustomer() == "" {
+		out.Targets = convert.PrefixText(targets)
+		proto.Merge(out, s.measuredLoad(ctx, targets, last))
+		return out, nil
+	}
+	c, ok := st.Customer(inventory.CustomerID(out.GetCustomer()))
+	if !ok {
+		return nil, apierror.WithReason(codes.NotFound, apierror.ReasonNotFound, "there is no customer "+convert.Quote(out.GetCustomer())).Err()
+	}
+	if len(targets) > 0 {
+		own := space.Intersect(impact.OwnPrefixes(st, c), targets)
+		if len(own) == 0 {
 			return nil, scope.NotVisibleToCustomerError(fmt.Sprintf("%s is not in the address space of customer %s", space.List(targets), c.ID))
 		}
 		targets = own
-		out.Missing = s.congestionWarnings(ctx, c)
-		status := s.lineStatusFunc(st)(c)
-		out.Line = status.assessment
-		if who, _ := auth.CallerFrom(ctx); who.Role != auth.Customer {
-			out.Unprobed = status.unprobed.String()
-		}
 	}
-	out.Targets = convert.PrefixText(targets)
-	proto.Merge(out, s.measuredLoad(ctx, targets, last))
-	wholeLine := req.GetTarget() == "" && out.BitsPerSecond != nil
-	if bits, known := s.estimateDeliveredLoad(st, out.GetCustomer(), out.GetBitsPerSecond()); known && wholeLine {
-		out.DeliveredBitsPerSecond = new(min(bits, cmp.Or(out.GetCapacityBitsPerSecond(), bits)))
+	return out, s.addCustomerLoad(ctx, out, st, c, targets, last)
+}
+
+// addCustomerLoad adds the traffic to the targets, the line's state and the diagnosis of customer c
+// to out. Without targets, it adds the traffic to all of the customer's addresses.
+func (s *loadService) addCustomerLoad(
+	ctx context.Context, out *pb.GetLoadResponse, st *policy.State, c *inventory.Customer, targets []netip.Prefix, last time.Duration,
+) (err error) {
+	wait, cancel := withDiagnosisReserve(ctx)
+	defer cancel()
+	var facts health.CustomerFacts
+	var transit sync.WaitGroup
+	transit.Go(func() { facts.Upstreams = s.transitCircuits(wait) })
+
+	out.CustomerName = c.Name
+	out.CapacityBitsPerSecond = 8 * float64(c.Bottleneck())
+	out.Missing, facts.SharedCircuitFull = s.congestionWarnings(wait, c)
+	status := s.lineStatusFunc(st)(c)
+	out.Line = status.assessment
+	if who, _ := auth.CallerFrom(ctx); who.Role != auth.Customer {
+		out.Unprobed = status.unprobed.String()
 	}
-	return out, nil
+	whole, own := out, impact.OwnPrefixes(st, c)
+	if len(targets) > 0 {
+		// The diagnosis needs the load of the whole line too.
+		whole = &pb.GetLoadResponse{CapacityBitsPerSecond: out.GetCapacityBitsPerSecond(), Line: out.GetLine()}
+		out.Targets = convert.PrefixText(targets)
+		proto.Merge(out, s.measuredLoad(wait, targets, last))
+	}
+	whole.Targets = convert.PrefixText(own)
+	proto.Merge(whole, s.measuredLoad(wait, own, last))
+	if bits, known := s.estimateDeliveredLoad(st, string(c.ID), whole.GetBitsPerSecond()); known && whole.BitsPerSecond != nil {
+		whole.DeliveredBitsPerSecond = new(min(bits, cmp.Or(whole.GetCapacityBitsPerSecond(), bits)))
+	}
+	if impact.IsNearlyFull(whole.GetDeliveredBitsPerSecond(), whole.GetCapacityBitsPerSecond()) {
+		status.confirmProbeLoss()
+	}
+	transit.Wait()
+	facts.Load = whole
+	out.Diagnosis, err = s.diagnose(ctx, st, c, facts)
+	return err
 }
 
 // congestionWarnings returns the signs of congestion that the customer's own flows do not show:
 // discards on its port, and a full shared circuit. The warnings reveal nothing about individual
 // other customers.
-func (s *loadService) congestionWarnings(ctx context.Context, c *inventory.Customer) []string {
-	var out []string
+func (s *loadService) congestionWarnings(ctx context.Context, c *inventory.Customer) (out []string, sharedCircuitFull bool) {
 	if discards := s.deps.Collectors.PortLoad(string(c.ID)).GetDiscardShare(); discards >= noticeableDiscards {
 		out = append(out, "the customer's port discards "+format.Percent(discards)+" of the packets, according to its counters")
 	}
 	if c.Circuit.Name == "" {
-		return out
+		return out, false
 	}
 	ctx, cancel := context.WithTimeout(ctx, impactTimeout)
 	defer cancel()
@@ -115,10 +143,10 @@ func (s *loadService) congestionWarnings(ctx context.Context, c *inventory.Custo
 	}
 	for _, l := range s.withDeliveredLoad(s.ctrl.State(), all.GetLines()) {
 		if l.GetCircuit() == c.Circuit.Name && impact.IsNearlyFull(cmp.Or(l.GetDeliveredBitsPerSecond(), l.GetBitsPerSecond()), l.GetCapacityBitsPerSecond()) {
-			out = append(out, "the circuit that this customer shares with others is full")
+			return append(out, "the circuit that this customer shares with others is full"), true
 		}
 	}
-	return out
+	return out, false
 }
 
 // ownerOfTarget returns the ID of the customer whose link or official prefix contains the first

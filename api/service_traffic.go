@@ -130,9 +130,11 @@ func addPreparedRules(out *pb.Attack, st *policy.State, row *incident.MergedAtta
 func (s *trafficService) addRecordedAttacks(out *pb.ListAttacksResponse, f history.Filter) {
 	const maxRecorded = 2000 // about 2 MB
 	out.Incidents = incidentsForDisplay(s.deps.History.List(f, maxRecorded))
-	for summary := range s.deps.History.Attacks(out.GetIncidents(), f) {
+	for summary, in := range s.deps.History.Attacks(out.GetIncidents(), f) {
 		incident.SetDisplayedEnd(summary)
-		out.Recorded = append(out.Recorded, attackSummaryForList(summary))
+		listed := attackSummaryForList(summary)
+		listed.Attack.Mark = incident.FalseAlarmMark(in)
+		out.Recorded = append(out.Recorded, listed)
 		if len(out.GetRecorded()) == maxRecorded {
 			break
 		}

@@ -126,7 +126,7 @@ var layers = []layer{
 		"api/auth", "api/client", "api/internal/convert", "api/offline", "bgp/flowspec", "bgp/wanted", "controller",
 		"internal/monitor/certwatch", "internal/config/manifest", "internal/traffic/signature", "internal/flow", "internal/lib/format",
 		"internal/detect/rollout", "internal/monitor/canary", "internal/monitor/counters", "internal/monitor/linkusage", "internal/monitor/collectorhealth", "internal/incident/...", "internal/monitor/upstream", "internal/traffic/impact",
-		"internal/line/probes", "internal/monitor/members",
+		"internal/line/probes", "internal/monitor/members", "internal/health",
 		"internal/notify/mail", "policy", "policy/decide", "policy/attack", "policy/inventory", "policy/links", "policy/reason",
 		"policy/space", "proto/tidegate/v1",
 	}},
@@ -160,7 +160,7 @@ var layers = []layer{
 		may: []string{
 			"api/auth", "api/auth/pki", "api/client", "bgp/flowspec", "controller", "internal/cli/policycheck", "internal/collector/replay", "internal/router/enforcer",
 			"internal/config/manifest", "internal/lib/format", "internal/importer/routers", "internal/monitor/collectorhealth", "internal/incident/...", "internal/traffic/impact", "policy/inventory",
-			"policy/reason", "proto/tidegate/speaker/v1", "proto/tidegate/v1",
+			"policy/reason", "proto/tidegate/speaker/v1", "proto/tidegate/v1", "internal/health",
 		},
 	},
 	// Each package of the API and each internal package has its own entry.
@@ -173,7 +173,7 @@ var layers = []layer{
 	}},
 	{path: "api/webui", may: []string{
 		"api/auth", "api/webui/signin", "bgp/flowspec", "internal/config/manifest", "internal/lib/format", "internal/traffic/impact", "internal/incident", "internal/report",
-		"internal/monitor/collectorhealth", "internal/report/plot", "policy/attack", "policy/reason", "proto/tidegate/v1",
+		"internal/health", "internal/monitor/collectorhealth", "internal/report/plot", "policy/attack", "policy/reason", "proto/tidegate/v1",
 	}},
 	{path: "api/webui/signin", may: []string{"api/auth", "policy", "policy/inventory"}},
 	{path: "api/rest", may: []string{
@@ -314,6 +314,10 @@ var layers = []layer{
 	}},
 	{path: "internal/report", may: []string{
 		"bgp/flowspec", "internal/lib/format", "internal/incident", "internal/report/plot", "policy/attack", "policy/reason", "proto/tidegate/v1",
+	}},
+	{path: "internal/health", may: []string{
+		"api/auth", "internal/incident", "internal/monitor/collectorhealth", "internal/report", "internal/traffic/impact", "policy/attack",
+		"proto/tidegate/v1",
 	}},
 	{path: "internal/report/plot", may: []string{"internal/lib/format", "proto/tidegate/v1"}},
 	{path: "internal/lib/signing"},

@@ -112,8 +112,8 @@ func TestUnprivilegedNodesProbeLinks(t *testing.T) {
 		return nil
 	})
 	shell(customers, "nft add rule inet echoes input icmpv6 type echo-request drop")
-	shows(followers[0], "the line is down (measured by probes)", "customer", "traffic", "six")
-	shows(followers[0], "the line is clear (measured by probes)", "customer", "traffic", "four")
+	shows(followers[0], "The line is down (measured by probes)", "customer", "traffic", "six")
+	shows(followers[0], "clear (measured by probes)", "customer", "traffic", "four")
 	for counter, want := range map[string]string{"forbidden": `packets 0 `, "expected": `packets \d\d+ `} {
 		if got := shell(customers, "nft list counter inet echoes "+counter); !regexp.MustCompile(want).MatchString(got) {
 			t.Errorf("nft counter %s is\n%s\nwant a match for %q", counter, got, want)

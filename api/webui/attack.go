@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/tidegate/tidegate/internal/health"
 	"github.com/tidegate/tidegate/internal/report/plot"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -120,7 +121,7 @@ func buildAttackView(ctx context.Context, api *API, r *pageRequest, id string) (
 	}
 	v.Listed = firstN(maxRecentRows, attacks.GetAttacks())
 	v.ListedAll = len(attacks.GetAttacks())
-	v.Stale = isAttackListStale(attacks, r.Now)
+	v.Stale = health.IsStale(attacks, r.Now)
 	v.Now = sumAttacks(filter(attacks.GetAttacks(), func(a *pb.Attack) bool { return a.GetMitigation() == m.GetId() })...)
 	var t *pb.GetTrafficResponse
 	if v.Curve, t, err = fetchTrafficCurve(ctx, api, &pb.GetTrafficRequest{Mitigation: id, Last: durationpb.New(sparklineSpan), History: m.GetPhase() == "over"}); err != nil {

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/tidegate/tidegate/internal/health"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/report/plot"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -56,7 +57,7 @@ func showCircuit(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	v.Stale = isAttackListStale(list, r.Now)
+	v.Stale = health.IsStale(list, r.Now)
 	all, err := listUpstreams(ctx, api)
 	if i := slices.IndexFunc(all, func(u *pb.UpstreamStatus) bool { return u.GetName() == v.GetUpstream() }); i >= 0 {
 		v.Provider = all[i]
@@ -100,9 +101,4 @@ func circuitActionButton(a *pb.Assessment) *actionButton {
 // requestURL returns the URL of the page with the request for the provider of a circuit.
 func requestURL(upstream string) template.URL {
 	return template.URL("/upstreams/" + url.PathEscape(upstream) + "/request")
-}
-
-// isCongested reports whether the circuit to an upstream is full, or its incident is still paging.
-func isCongested(u *pb.UpstreamStatus) bool {
-	return u.GetFull() || u.GetIncident().GetCircuit().GetPagedAt() != nil
 }

@@ -3,7 +3,6 @@ package webui
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -13,7 +12,6 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/internal/lib/format"
-	"github.com/tidegate/tidegate/internal/report"
 	"github.com/tidegate/tidegate/internal/report/plot"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -172,84 +170,6 @@ func contactsOf(c *pb.Customer) []contact {
 	return out
 }
 
-// systemHealth summarises the health of tidegate itself.
-type systemHealth struct {
-	Problems  []string
-	Nodes, Up int
-	Leader    string
-	// Sessions is the number of established BGP sessions on all nodes. SessionsAll is the number of
-	// sessions that should be established.
-	Sessions    uint32
-	SessionsAll uint32
-	Rules       uint32
-	Freeze      *pb.Freeze
-	Detection   *pb.DetectionSummary // nil if there is no collector
-}
-
-// systemHealthOf derives the system's health from the cluster status. It returns the zero value if
-// st is nil, which means that the user may not read the status.
-func systemHealthOf(st *pb.StatusResponse) systemHealth {
-	if st == nil {
-		return systemHealth{}
-	}
-	s := systemHealth{Nodes: len(st.GetNodes()), Leader: st.GetLeader(), Rules: st.GetRules(), Freeze: st.GetFreeze()}
-	if s.Leader == "" {
-		s.Problems = append(s.Problems, "there is no leader")
-	}
-	for _, n := range st.GetNodes() {
-		s.Sessions += n.GetSessionsEstablished()
-		s.SessionsAll += n.GetSessionsWanted()
-		switch {
-		case !n.GetAnswered():
-			s.Problems = append(s.Problems, "node "+n.GetId()+" does not respond")
-			continue
-		case n.GetUnready() != "":
-			s.Problems = append(s.Problems, "node "+n.GetId()+" is not ready: "+n.GetUnready())
-		case n.GetOut() != nil:
-			s.Problems = append(s.Problems, "node "+n.GetId()+" was drained by "+n.GetOut().GetBy())
-		}
-		if ends := n.GetCertificateEnds(); ends != nil && time.Until(ends.AsTime()) < auth.RenewalWarning {
-			s.Problems = append(s.Problems, "the certificate of "+n.GetId()+" expires "+ends.AsTime().Format(time.DateOnly))
-		}
-		for _, text := range n.GetCertificateWarnings() {
-			if !slices.Contains(s.Problems, text) {
-				s.Problems = append(s.Problems, text)
-			}
-		}
-		s.Up++
-	}
-	if s.Sessions < s.SessionsAll {
-		s.Problems = append(s.Problems, fmt.Sprintf("BGP sessions are down: %d of %d", s.SessionsAll-s.Sessions, s.SessionsAll))
-	}
-	if s.Freeze != nil {
-		s.Problems = append(s.Problems, "policies are frozen")
-	}
-	s.Detection = st.GetDetection()
-	for _, p := range s.Detection.GetProblems() {
-		if p.GetKind() != "quarantine" {
-			// Quarantines are added below, because they also exist without a collector.
-			s.Problems = append(s.Problems, p.GetText())
-		}
-	}
-	if s.Detection.GetState() == unknown {
-		s.Problems = append(s.Problems, "no collector has reported since this node started")
-	}
-	for _, q := range st.GetQuarantines() {
-		s.Problems = append(s.Problems, "detector "+q.GetDetector()+" is quarantined")
-	}
-	return s
-}
-
-// addAlarmProblems adds the alarm's full transit circuits and failed scrubbers to s.Problems.
-func (s *systemHealth) addAlarmProblems(a alarm) {
-	for _, u := range a.Full {
-		s.Problems = append(s.Problems, "transit circuit "+u.GetName()+" is full")
-	}
-	for _, sc := range a.Failed {
-		s.Problems = append(s.Problems, scrubberStateText(sc))
-	}
-}
-
 // currentActionText describes the action of a mitigation. It returns "suspended" for an active
 // mitigation without rules.
 func currentActionText(m *pb.Mitigation) string {
@@ -257,11 +177,6 @@ func currentActionText(m *pb.Mitigation) string {
 		return "suspended"
 	}
 	return actionText(m.GetAction())
-}
-
-// discardsAllTraffic reports whether a mitigation currently discards all traffic to its targets.
-func discardsAllTraffic(m *pb.Mitigation) bool {
-	return m.GetPhase() != "pending" && len(m.GetRules()) > 0 && report.DiscardsAllTraffic(m)
 }
 
 func actionText(a *pb.Action) string {

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/tidegate/tidegate/internal/health"
 	"github.com/tidegate/tidegate/internal/report/plot"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -42,11 +43,12 @@ type customerView struct {
 
 func showCustomer(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	id := r.PathValue("id")
-	d, err := api.Inventory.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Customer", Name: id}})
+	d, err := api.Inventory.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Customer", Name: id}, ResolveCustomer: true})
 	if err != nil {
 		return nil, err
 	}
 	c := d.GetDocument().GetCustomer()
+	id = c.GetId()
 	c.Name = cmp.Or(c.GetName(), id)
 	v := customerView{C: c, Contacts: contactsOf(c), LinksAll: len(c.GetLinks()), Links: firstN(maxShownLinks, c.GetLinks())}
 	attacks, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Customer: id, Limit: pageSize, HideHarmless: true})
@@ -54,8 +56,8 @@ func showCustomer(ctx context.Context, api *API, r *pageRequest) (any, error) {
 		return nil, err
 	}
 	v.Attacks = attacks.GetAttacks()
-	v.Stale = isAttackListStale(attacks, r.Now)
-	if v.Alarm.Attacks, err = urgentAttacks(ctx, api, attacks, id); err != nil {
+	v.Stale = health.IsStale(attacks, r.Now)
+	if v.Alarm.Attacks, err = health.UrgentAttacks(ctx, api.Incidents, attacks, id); err != nil {
 		return nil, err
 	}
 	v.Alarm.Hit = firstN(1, v.Alarm.Attacks)

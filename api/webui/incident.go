@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/tidegate/tidegate/internal/health"
 	"github.com/tidegate/tidegate/internal/incident"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -53,7 +54,7 @@ func showIncidents(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	}
 	v.Missing = list.GetMissing()
 	for _, in := range list.GetIncidents() {
-		v.Incidents = append(v.Incidents, &incidentView{Incident: in, Lead: incidentAsAttack(in)})
+		v.Incidents = append(v.Incidents, &incidentView{Incident: in, Lead: health.IncidentAsAttack(in)})
 	}
 	if token := list.GetNextPageToken(); token != "" {
 		query.Set("before", token)
@@ -103,7 +104,7 @@ func showIncident(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	v := &incidentView{Incident: got.GetIncident(), Lead: incidentAsAttack(got.GetIncident()), Missing: got.GetMissing(), query: r.URL.Query()}
+	v := &incidentView{Incident: got.GetIncident(), Lead: health.IncidentAsAttack(got.GetIncident()), Missing: got.GetMissing(), query: r.URL.Query()}
 	v.MayMark = api.May(pb.IncidentService_MarkIncident_FullMethodName) && !incident.IsDrill(v.Incident)
 	v.Shown = v.selectedAttack()
 	if v.GetEnded() == nil && !incident.IsDrill(v.Incident) {
@@ -199,7 +200,7 @@ func (v *incidentView) addCurrentState(ctx context.Context, api *API, r *pageReq
 		// NotFound means that the customer was deleted.
 		return err
 	}
-	v.Stale = isAttackListStale(list, r.Now)
+	v.Stale = health.IsStale(list, r.Now)
 	current := filter(list.GetAttacks(), func(a *pb.Attack) bool { return a.GetIncident() == v.GetId() })
 	if i := slices.IndexFunc(current, v.statusComesFrom); i >= 0 {
 		v.Lead = current[i]
@@ -220,7 +221,7 @@ func (v *incidentView) addCurrentState(ctx context.Context, api *API, r *pageReq
 	if v.Start != nil && v.Step != nil && *v.Start == *v.Step {
 		v.Start = nil
 	}
-	if !isCustomer(v.GetCustomer()) || api.User.CustomerID() != "" {
+	if !health.IsCustomer(v.GetCustomer()) || api.User.CustomerID() != "" {
 		return nil
 	}
 	c, err := fetchCustomer(ctx, api, v.GetCustomer())

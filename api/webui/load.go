@@ -1,7 +1,9 @@
 package webui
 
 import (
+	"cmp"
 	"context"
+	"html/template"
 	"slices"
 	"strconv"
 	"strings"
@@ -11,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidegate/tidegate/internal/display"
+	"github.com/tidegate/tidegate/internal/health"
 	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/internal/report/plot"
 	"github.com/tidegate/tidegate/internal/traffic/impact"
@@ -53,10 +56,37 @@ func (v *loadView) LineWords() collectorhealth.LineDescription {
 	return collectorhealth.DescribeLine(v.GetLine())
 }
 
-// Full reports whether the traffic fills the customer's line.
-func (v *loadView) Full() bool {
-	return impact.IsNearlyFull(v.GetDeliveredBitsPerSecond(), v.GetCapacityBitsPerSecond())
+// Step returns the button that leads to what the diagnosis blames, or nil.
+func (v *loadView) Step() *actionButton {
+	d := v.GetDiagnosis()
+	switch {
+	case d.GetUpstream() != "" && d.GetIncident() != "":
+		return &actionButton{template.URL("/circuits/" + d.GetIncident()), "Open the circuit’s incident"}
+	case d.GetUpstream() != "":
+		return &actionButton{"/routers#providers", "Transit circuits"}
+	case d.GetIncident() != "":
+		return &actionButton{template.URL("/incidents/" + d.GetIncident()), "Open the incident"}
+	case d.GetMitigation() != "":
+		return &actionButton{template.URL("/attacks/" + d.GetMitigation()), "Review " + d.GetMitigation()}
+	default:
+		return nil
+	}
 }
+
+// Advice returns the next step of the diagnosis, with its command separated from the text.
+func (v *loadView) Advice() struct{ Text, Command string } {
+	text, command := display.SplitAdvice(v.GetDiagnosis().GetAdvice())
+	return struct{ Text, Command string }{text, command}
+}
+
+// findingBadge returns the badge for the result of one check of a diagnosis.
+func findingBadge(f *pb.Finding) badge {
+	classes := map[string]string{health.FindingOK: "protected", health.FindingProblem: "hurt"}
+	return badge{cmp.Or(classes[f.GetState()], "checking"), capitalize(f.GetSubject())}
+}
+
+// Age returns the age of the figures for display, or "" if they are current.
+func (v *loadView) Age() string { return health.Age(v.GetSampled().AsTime(), time.Now()) }
 
 // fetchMostUtilizedLines returns the customer access lines with the highest load, or nil if the user may
 // not list them.
@@ -66,7 +96,7 @@ func fetchMostUtilizedLines(ctx context.Context, api *API) *pb.ListLinesResponse
 	}
 	ctx, cancel := context.WithTimeout(ctx, linesTimeout)
 	defer cancel()
-	got, err := api.Load.ListLines(ctx, &pb.ListLinesRequest{Limit: maxShownLines})
+	got, err := api.Load.ListLines(ctx, &pb.ListLinesRequest{Limit: health.MaxLines})
 	if err != nil {
 		return &pb.ListLinesResponse{Unknown: loadErrorText(err)}
 	}

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidegate/tidegate/internal/health"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/internal/report/plot"
@@ -23,20 +24,17 @@ import (
 
 // These constants limit the contents of the Now page, which also shows the total counts.
 const (
-	maxAttacks      = 5000 // attacks requested from the API
+	maxAttacks      = health.MaxAttacks // attacks requested from the API
 	maxShownAttacks = 10
 	maxRows         = 25
 	// maxCustomerRows replaces maxRows for a customer, whose API calls are rate-limited.
-	maxCustomerRows      = 8
-	maxTodo              = 10
-	maxActiveMitigations = 500 // mitigations requested from the API
-	sparklineSpan        = 20 * time.Minute
-	minPlotSpan          = 2 * time.Minute // shortest time range of a plot
+	maxCustomerRows = 8
+	maxTodo         = 10
+	sparklineSpan   = 20 * time.Minute
+	minPlotSpan     = 2 * time.Minute // shortest time range of a plot
 	// expiryWarningPeriod is how long before its end a manual mitigation appears among the pending
 	// decisions. The warning is needed because attack reports do not extend a manual mitigation.
 	expiryWarningPeriod = 10 * time.Minute
-	// staleAfter is the age beyond which a list of attacks is considered outdated.
-	staleAfter = 30 * time.Second
 )
 
 // homePage returns the home page. It shows who is attacked, whether the attacks are stopped, how
@@ -63,7 +61,8 @@ type homeView struct {
 	LeftAll int
 	Todo    []pendingDecision
 	TodoAll int
-	System  systemHealth
+	// Health is the answer of tidegate status. It is nil for a customer, who may not read it.
+	Health *health.Report
 	// Last is the newest mitigation, if it has ended and nothing is happening now. Otherwise it is
 	// nil.
 	Last *pb.Mitigation
@@ -76,6 +75,9 @@ type homeView struct {
 	api *API
 	// attacks holds the current attacks, except those that an exception covers.
 	attacks []*pb.Attack
+	active  []*pb.Mitigation
+	// detectionLost is true if attacks would be missed.
+	detectionLost bool
 }
 
 // NextStep returns the action button for an unmitigated attack that raises no alarm, or nil.
@@ -116,6 +118,11 @@ func (r mitigationRow) Renewed(now time.Time) bool {
 	return expectedEnd(m).Sub(now) > m.GetLifetime().AsDuration()/3
 }
 
+// FalseAlarm reports whether an operator has marked one of the attacks as a false alarm.
+func (r mitigationRow) FalseAlarm() bool {
+	return slices.ContainsFunc(r.Attacks, func(a *pb.Attack) bool { return a.GetMark().GetNotAnAttack() })
+}
+
 // pendingDecision is a decision with a deadline: an approval request, or a manual mitigation that
 // is about to end.
 type pendingDecision struct {
@@ -136,16 +143,11 @@ func showHome(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	v := &homeView{api: api, MayAct: api.May(pb.MitigationService_Start_FullMethodName), System: systemHealthOf(r.Status), Stale: isAttackListStale(list, r.Now)}
+	v := &homeView{api: api, MayAct: api.May(pb.MitigationService_Start_FullMethodName), Stale: health.IsStale(list, r.Now)}
 	if v.Alarm, err = buildAlarm(ctx, api, list); err != nil {
 		return nil, err
 	}
-	v.System.addAlarmProblems(v.Alarm)
-	if why := list.GetUnchecked(); why != "" {
-		v.System.Problems = append(v.System.Problems, "harm to customers may go unnoticed: "+why)
-	} else if slices.ContainsFunc(list.GetAttacks(), isFlowStoreUnresponsive) {
-		v.System.Problems = append(v.System.Problems, incident.NoAnswer)
-	}
+	v.detectionLost = detectionLostHeadline(r.Status.GetDetection()) != ""
 	v.Lines = fetchMostUtilizedLines(ctx, api)
 	for _, a := range list.GetAttacks() {
 		if a.GetWhyCode() == string(reason.Excepted) {
@@ -153,7 +155,7 @@ func showHome(ctx context.Context, api *API, r *pageRequest) (any, error) {
 			continue
 		}
 		v.attacks = append(v.attacks, a)
-		if !hasAdvertisedRules(a) && (!needsOperator(a) || !isCustomer(a.GetCustomer())) {
+		if !hasAdvertisedRules(a) && (!needsOperator(a) || !health.IsCustomer(a.GetCustomer())) {
 			v.Left = append(v.Left, a)
 		}
 		targetsCustomerPrefix := a.GetCustomer() != "" && a.GetLink() == ""
@@ -174,6 +176,9 @@ func showHome(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	}
 	if err == nil {
 		err = v.addTrafficCurve(ctx, api)
+	}
+	if err == nil && r.Status != nil {
+		v.addHealth(ctx, api, r, list)
 	}
 	return v, err
 }
@@ -234,7 +239,7 @@ func (v *homeView) Headline() string {
 		return v.Alarm.Headline()
 	case v.Stale:
 		return "Attack status is unknown"
-	case v.Quiet() && detectionLostHeadline(v.System.Detection) != "":
+	case v.Quiet() && v.detectionLost:
 		return "Attack status is unknown"
 	case v.Quiet():
 		return "All quiet"
@@ -273,11 +278,6 @@ func (v *homeView) Unknown() []string {
 	return firstN(3, slices.Compact(out))
 }
 
-// isAttackListStale reports whether a list of attacks is too old to show who is attacked now.
-func isAttackListStale(list *pb.ListAttacksResponse, now time.Time) bool {
-	return list.GetAsOf() == nil || now.Sub(utcTime(list.GetAsOf())) > staleAfter
-}
-
 // addAffectedCustomers fills v.Hit with the affected customers, each with its phone contacts, next
 // action and pending approval request.
 func (v *homeView) addAffectedCustomers(ctx context.Context, api *API, asks []*pb.Approval) error {
@@ -303,10 +303,11 @@ func (v *homeView) addAffectedCustomers(ctx context.Context, api *API, asks []*p
 // addMitigationRows adds the active mitigations to v.All and v.Rows. It also adds manual
 // mitigations that are about to end to v.Todo.
 func (v *homeView) addMitigationRows(ctx context.Context, api *API, list *pb.ListAttacksResponse, now time.Time) error {
-	active, err := api.Mitigations.List(ctx, &pb.ListRequest{Limit: maxActiveMitigations})
+	active, err := api.Mitigations.List(ctx, &pb.ListRequest{Limit: health.MaxMitigations})
 	if err != nil {
 		return err
 	}
+	v.active = active.GetMitigations()
 	attacks := make(map[string][]*pb.Attack)
 	for _, a := range filter(list.GetAttacks(), hasAdvertisedRules) {
 		attacks[a.GetMitigation()] = append(attacks[a.GetMitigation()], a)
@@ -327,7 +328,7 @@ func (v *homeView) addMitigationRows(ctx context.Context, api *API, list *pb.Lis
 	for _, m := range active.GetMitigations() {
 		id := m.GetId()
 		known[id] = m
-		if discardsAllTraffic(m) {
+		if health.CutsOff(m) {
 			v.Offline = append(v.Offline, m.GetPieces()...)
 		}
 		inAlarm := slices.ContainsFunc(v.Hit, func(h affectedCustomer) bool { return h.GetMitigation() == id && h.GetHit() })
@@ -483,13 +484,7 @@ func showAttacks(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	l, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Limit: uint32(end), Since: timestamppb.New(r.Now.Add(-pastAttacksSpan)), HideHarmless: true})
 	past := filter(l.GetRecorded(), func(s *pb.AttackSummary) bool { return s.GetEnded() != nil })
 	return attacksView{
-		Attacks: currentPageRows(r, l.GetAttacks(), pageSize), All: l.GetTotal(), Stale: isAttackListStale(l, r.Now),
+		Attacks: currentPageRows(r, l.GetAttacks(), pageSize), All: l.GetTotal(), Stale: health.IsStale(l, r.Now),
 		Past: currentPageRows(r, past, pageSize), PastAll: len(past), Pager: r.pager(end < max(int(l.GetTotal()), len(past))),
 	}, err
-}
-
-// isFlowStoreUnresponsive reports whether an attack has no traffic estimate because the flow store
-// did not respond.
-func isFlowStoreUnresponsive(a *pb.Attack) bool {
-	return incident.ParseMissingCause(a.GetEffect().GetUnknown()) == incident.StoreSilent
 }

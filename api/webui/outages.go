@@ -21,7 +21,7 @@ type outage struct {
 // fetchRoutersWithoutSession returns the cause for each router that has no BGP session with any node. It
 // calls the API only if the cluster status shows that a session is down.
 func fetchRoutersWithoutSession(ctx context.Context, api *API, st *pb.StatusResponse) (map[string]string, error) {
-	if health := systemHealthOf(st); health.Sessions >= health.SessionsAll {
+	if !slices.ContainsFunc(st.GetNodes(), func(n *pb.Node) bool { return n.GetSessionsEstablished() < n.GetSessionsWanted() }) {
 		return nil, nil
 	}
 	list, err := api.Rules.ListPeers(ctx, &pb.ListPeersRequest{})

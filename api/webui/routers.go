@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/tidegate/tidegate/internal/health"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -21,11 +22,13 @@ func routersPage() *page {
 }
 
 type routersView struct {
-	Status  *pb.StatusResponse
-	System  systemHealth
-	Routers []routerRow
-	Links   []*pb.UpstreamStatus // transit circuits to providers
-	Full    int                  // number of full circuits
+	Status *pb.StatusResponse
+	// Problems holds the problems of all parts except the incidents.
+	Problems []health.Problem
+	Up       int // number of nodes that respond
+	Routers  []routerRow
+	Links    []*pb.UpstreamStatus // transit circuits to providers
+	Full     int                  // number of full circuits
 	// Clients holds the clients of route reflectors, which report counters but have no BGP session
 	// with tidegate.
 	Clients   []*pb.CounterSource
@@ -64,7 +67,7 @@ func showRouters(ctx context.Context, api *API, r *pageRequest) (any, error) {
 		return nil, errNotFound
 	}
 	v := routersView{Status: st, Nodes: st.GetNodes(), State: st.GetFreeze().GetSince().String()}
-	v.System = systemHealthOf(st)
+	v.Up = len(filter(v.Nodes, (*pb.Node).GetAnswered))
 	peers, err := api.Rules.ListPeers(ctx, &pb.ListPeersRequest{})
 	if err != nil {
 		return nil, err
@@ -91,16 +94,10 @@ func showRouters(ctx context.Context, api *API, r *pageRequest) (any, error) {
 		} else {
 			v.Clients = append(v.Clients, c)
 		}
-		if c.GetState() == "failing" {
-			v.System.Problems = append(v.System.Problems, "the counters of "+c.GetRouter()+" cannot be polled")
-		}
 	}
 	for _, q := range st.GetQualifications() {
 		if one := rows[q.GetRouter()]; one != nil {
 			one.Qualification = q
-		}
-		if q.GetState() == "failed" {
-			v.System.Problems = append(v.System.Problems, "router "+q.GetRouter()+" failed its qualification")
 		}
 	}
 	for _, one := range rows {
@@ -121,9 +118,11 @@ func showRouters(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	if v.Scrubbers, err = listScrubbers(ctx, api); err != nil {
 		return nil, err
 	}
-	full := filter(v.Links, (*pb.UpstreamStatus).GetFull)
-	v.Full = len(full)
-	v.System.addAlarmProblems(alarm{Full: full, Failed: filter(v.Scrubbers, isScrubberFailed)})
+	v.Full = len(filter(v.Links, (*pb.UpstreamStatus).GetFull))
+	state := health.Summarize(health.Facts{
+		Now: r.Now, Cluster: st, Peers: peers, Upstreams: &pb.ListUpstreamsResponse{Upstreams: v.Links}, Scrubbers: &pb.ListScrubbersResponse{Scrubbers: v.Scrubbers},
+	})
+	v.Problems = filter(state.Problems, func(p health.Problem) bool { return p.Part != health.Incidents })
 	for _, u := range v.Links {
 		u.Asked = u.GetAsked()[:min(len(u.GetAsked()), maxShownUpstreamRoutes)]
 	}

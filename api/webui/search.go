@@ -3,6 +3,7 @@ package webui
 import (
 	"cmp"
 	"context"
+	"net/http"
 	"net/netip"
 	"regexp"
 	"slices"
@@ -11,13 +12,31 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/tidegate/tidegate/internal/incident"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // searchPage returns the page that lists customers. Its search finds customers, a mitigation by ID,
 // or the owners of an address or prefix.
 func searchPage() *page {
-	return &page{path: "/customers", file: "customers.tmpl", tab: "customers", static: true, show: showSearch}
+	return &page{path: "/customers", file: "customers.tmpl", tab: "customers", static: true, show: showSearch, redirect: redirectToIncident}
+}
+
+// redirectToIncident returns the URL of the incident whose ID is the query of a search, or "".
+func redirectToIncident(ctx context.Context, api *API, r *http.Request) string {
+	id := strings.TrimSpace(r.URL.Query().Get("q"))
+	if !incident.IsID(id) {
+		return ""
+	}
+	found, err := api.Incidents.GetIncident(ctx, &pb.GetIncidentRequest{Id: id})
+	switch {
+	case err != nil:
+		return "" // The search then says that nothing was found.
+	case incident.IsCircuitIncident(found.GetIncident()):
+		return "/circuits/" + id
+	default:
+		return "/incidents/" + id
+	}
 }
 
 type searchView struct {
@@ -37,6 +56,9 @@ type searchView struct {
 
 func showSearch(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	v := searchView{Query: strings.TrimSpace(r.URL.Query().Get("q"))}
+	if socket, err := netip.ParseAddrPort(v.Query); err == nil { // People paste these from logs.
+		v.Query = socket.Addr().String()
+	}
 	if regexp.MustCompile(`^[Mm][1-9][0-9]{0,15}$`).MatchString(v.Query) {
 		m, err := api.Mitigations.Get(ctx, &pb.GetRequest{Id: strings.ToUpper(v.Query)})
 		if err == nil {

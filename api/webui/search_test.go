@@ -99,7 +99,7 @@ func TestLongListsAreSplitIntoPages(t *testing.T) {
 		"/customers?page=-1":          {"Customers 1 to 50"},
 		"/mitigations":                {"M51,", "!M1,", "Next page"},
 		"/mitigations?page=2":         {"M1,", "!M2,", "!Next page"},
-		"/audit?page=2":               {"Customer/uni-a", "!Mitigation/M51", "Previous page"},
+		"/audit?page=2":               {"Customer uni-a", "!Mitigation M51", "Previous page"},
 	} {
 		s.checkPage("viewer/vera", path, words...)
 	}

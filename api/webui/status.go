@@ -41,16 +41,6 @@ func statusSentence(a *pb.Attack) string {
 // because pages have buttons for them.
 func verdictSentence(a *pb.Attack) string { return asSentence(format.WithoutOptions(a.GetWhy())) }
 
-// incidentAsAttack converts an incident into a synthetic attack, for use where no reported attack
-// has the incident's status.
-func incidentAsAttack(in *pb.Incident) *pb.Attack {
-	return &pb.Attack{
-		Incident: in.GetId(), Customer: in.GetCustomer(), CustomerName: in.GetCustomerName(), Infrastructure: in.GetInfrastructure(),
-		Link: in.GetLink(), Targets: in.GetTargets(), Status: in.GetStatus(), Assessment: in.GetAssessment(), Why: in.GetWhy(),
-		Mitigation: in.GetAssessment().GetMitigation(),
-	}
-}
-
 // actionButton is a button that links to the page on which the user can perform an action.
 type actionButton struct {
 	Href template.URL

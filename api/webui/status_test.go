@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/tidegate/tidegate/internal/health"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -20,7 +21,7 @@ func TestRecommendedActionCoversOneAddressFamily(t *testing.T) {
 	}
 	// For an incident, the button covers only the target that the assessment names.
 	leaking := &pb.Incident{Targets: targets, Assessment: &pb.Assessment{Action: "suggest_rule", Mitigation: "M1", Target: targets[2]}}
-	if got := nextActionButton(nil, incidentAsAttack(leaking), nil); got.Href != "/suggest?target=2001:db8::1/128" {
+	if got := nextActionButton(nil, health.IncidentAsAttack(leaking), nil); got.Href != "/suggest?target=2001:db8::1/128" {
 		t.Errorf("nextActionButton().Href = %s, want /suggest?target=2001:db8::1/128", got.Href)
 	}
 }

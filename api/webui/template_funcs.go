@@ -8,12 +8,11 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/internal/display"
+	"github.com/tidegate/tidegate/internal/health"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/internal/report/plot"
@@ -49,8 +48,7 @@ func templateFuncs() template.FuncMap {
 		"more":       func(n int, l []string) int { return max(0, len(l)-n) },
 		"sub":        func(a, b int) int { return a - b },
 		"short":      truncateName,
-		"isCustomer": isCustomer,
-		"change":     display.ChangeKind,
+		"isCustomer": health.IsCustomer,
 		"moment":     func(t *time.Time) time.Time { return *t },
 		"pending":    func(v *pb.Verdict) bool { return v.GetKind() == pb.VerdictKind_VERDICT_KIND_PENDING },
 		"lines":      func(l []string) string { return strings.Join(l, "\n") },
@@ -60,9 +58,11 @@ func templateFuncs() template.FuncMap {
 		"sampling": display.Sampling, "timeouts": display.Timeouts,
 		"utilization": formatUtilization, "bounds": display.ExceptionBounds, "dimension": display.BreakdownHeading, "barWidth": barWidth, "breakdowns": trafficBreakdownsOf,
 		"status": statusBadge, "explain": statusSentence, "decision": verdictSentence, "proposed": preparedActionText, "cost": preparedEffectText, "gets": display.DeliveredShare,
+		"healthBadge": healthBadge, "findingBadge": findingBadge, "partAt": partURL, "circuitLoad": health.CircuitLoad, "marked": incident.DescribeMark,
+		"auditAction": auditActionText, "auditNote": display.AuditNote, "subjectAt": auditSubjectURL, "subjectTargets": auditTargetsText,
 		"proposalOutcome": display.ProposalOutcome,
 		"confidence":      display.Confidence, "contradicted": incident.DescribeContradiction, "recordAt": recordedAttackURL, "firstTarget": firstTargetText,
-		"outcome": outcomeText, "reason": display.AuditReason, "happened": display.EventTitle, "packets": format.Packets,
+		"reason": display.AuditReason, "happened": display.EventTitle, "packets": format.Packets,
 	}
 }
 
@@ -144,23 +144,9 @@ func formatCount(n any) string {
 	return text
 }
 
-// capitalize returns s with its first letter in upper case.
-func capitalize(s string) string {
-	first, n := utf8.DecodeRuneInString(s)
-	if n == 0 {
-		return s
-	}
-	return string(unicode.ToUpper(first)) + s[n:]
-}
+func capitalize(s string) string { return display.Capitalize(s) }
 
-// asSentence capitalizes s, and appends a full stop unless s already ends like a sentence.
-func asSentence(s string) string {
-	s = capitalize(strings.TrimSpace(s))
-	if s == "" || strings.ContainsRune(".?!", rune(s[len(s)-1])) {
-		return s
-	}
-	return s + "."
-}
+func asSentence(s string) string { return display.Sentence(s) }
 
 // approvalSummary describes an approval request briefly enough for a button, such as "discard for
 // 203.0.113.10 and more".

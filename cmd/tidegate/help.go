@@ -31,6 +31,7 @@ Set up
   detector live            enable automatic mitigation for some or all customers
 
 Check
+  status                   is everything all right?
   cluster status           are the nodes up?
   detector status          would an attack be detected?
   peers                    are the routers receiving the rules?

@@ -63,10 +63,10 @@ func TestLongFlagListsAreGrouped(t *testing.T) {
 	}
 }
 
-// TestNestedCommandIsSuggested checks that the error for the unknown command "tidegate status"
-// suggests "cluster status".
+// TestNestedCommandIsSuggested checks that the error for the unknown command "tidegate freeze"
+// suggests "cluster freeze".
 func TestNestedCommandIsSuggested(t *testing.T) {
-	if err := cli.UnknownCommandError(commandsForHelp(), "status"); !strings.Contains(err.Error(), `"cluster status"`) {
-		t.Errorf("unknownCommandError(status) = %q, want it to suggest cluster status", err)
+	if err := cli.UnknownCommandError(commandsForHelp(), "freeze"); !strings.Contains(err.Error(), `"cluster freeze"`) {
+		t.Errorf("unknownCommandError(freeze) = %q, want it to suggest cluster freeze", err)
 	}
 }

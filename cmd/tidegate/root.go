@@ -68,7 +68,7 @@ func rootCommand(a *cli.App) *cobra.Command {
 	)
 	for group, commands := range map[string][]*cobra.Command{
 		"operate": {
-			oncall.AttackCommand(a), oncall.MitigationCommand(a), oncall.ApprovalCommand(a), oncall.SignalCommand(a), oncall.ReportCommand(a),
+			oncall.StatusCommand(a), oncall.AttackCommand(a), oncall.MitigationCommand(a), oncall.ApprovalCommand(a), oncall.SignalCommand(a), oncall.ReportCommand(a),
 			oncall.RulesCommand(a), routers.PeersCommand(a), oncall.DetectorCommand(a), oncall.UpstreamCommand(a), oncall.ScrubberCommand(a), oncall.DeskCommand(a),
 		},
 		"configure": {

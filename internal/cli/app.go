@@ -311,7 +311,7 @@ func RelativeCommandPath(parent, c *cobra.Command) string {
 }
 
 // findGrandchildCommands returns the paths of the commands with the given name two levels below
-// parent. For the root command and "status", these include "cluster status".
+// parent. For the root command and "freeze", these include "cluster freeze".
 func findGrandchildCommands(parent *cobra.Command, name string) (paths []string) {
 	for _, c := range CommandTree(parent)[1:] {
 		if c.Name() == name && c.Parent().Parent() == parent {

@@ -62,7 +62,7 @@ func assessCircuit(s *policy.State, in *pb.Incident, filled bool, now time.Time)
 		}
 		out.Sentence = "The circuit may still be full, because its load is unknown. " + lastFullText
 		out.Action = CheckCircuit
-		out.Advice = "Find out why the load is not measured: tidegate detector status"
+		out.Advice = "Find out why the load is not measured: tidegate upstream list"
 		// A new leader needs a few seconds to learn the load and to analyse the flow samples.
 		if now.Sub(c.GetFloodedAt().AsTime()) < circuitAfterEffect {
 			out.Action = CallProvider

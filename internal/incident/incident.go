@@ -351,7 +351,7 @@ func (store *Store) ListedAttack(s *policy.State, row *MergedAttack) *pb.Attack 
 	defer store.incidents.mu.Unlock()
 	r := store.incidents.open[store.incidents.incidentKeyFor(row)]
 	if r != nil {
-		out.Incident = r.overview.GetId()
+		out.Incident, out.Mark = r.overview.GetId(), proto.CloneOf(FalseAlarmMark(r.overview))
 	}
 	if a := r.findAttack(row); a != nil {
 		out.PeakBitsPerSecond = max(row.Inbound, a.summary.GetAttack().GetPeakBitsPerSecond())

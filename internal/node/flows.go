@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/api"
+	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/internal/collector"
 	"github.com/tidegate/tidegate/internal/config/strict"
 	"github.com/tidegate/tidegate/internal/flow"
@@ -147,9 +148,24 @@ func (w *wiring) incidentFlowStore(configured flow.Store, reports *collectorheal
 
 func (w *wiring) poolConfig(reports *collectorhealth.Registry) collector.PoolConfig {
 	return collector.PoolConfig{
-		Keys: w.keys.Client, Now: wallClock(), Assess: reports.Assess,
+		Keys: w.collectorTLS, Now: wallClock(), Assess: reports.Assess,
 		Trusts: func(id string) bool { return reports.Trusts(w.controller.State(), id) },
 	}
+}
+
+// collectorTLS returns the TLS configuration for querying a collector. It registers the collector's
+// certificate with the watcher, which lists it and warns before it expires.
+func (w *wiring) collectorTLS() *tls.Config {
+	c := w.keys.Client()
+	verify := c.VerifyConnection
+	c.VerifyConnection = func(state tls.ConnectionState) error {
+		if err := verify(state); err != nil {
+			return err
+		}
+		w.certWatcher.Accepted(auth.Describe(state.VerifiedChains))()
+		return nil
+	}
+	return c
 }
 
 // tunnelReceiver returns the function that adds the connections from collectors to a flow store, or

@@ -37,7 +37,7 @@ type Query struct {
 	Since time.Time
 	// Until is the exclusive end of the period. The zero value means now.
 	Until time.Time
-	// Customer is the ID of the customer whose version is wanted, which covers only its own
+	// Customer names the customer whose version is wanted, which covers only its own
 	// mitigations. If it is empty, the report is the operator's version.
 	Customer string
 
@@ -63,6 +63,10 @@ func (e *WrongCustomerError) Error() string {
 // Collect fetches the data that q selects from the API, and builds the report. With a customer's
 // credentials, it returns that customer's version.
 func Collect(ctx context.Context, api API, q Query, now time.Time) (*Report, error) {
+	var err error
+	if q.Customer, err = api.customerID(ctx, q.Customer); err != nil {
+		return nil, err
+	}
 	st, err := api.Cluster.Status(ctx, &pb.StatusRequest{})
 	full, pause := maxDetailed, time.Duration(0)
 	if status.Code(err) == codes.PermissionDenied {
@@ -196,6 +200,19 @@ func (api API) fetchLinkAttacks(ctx context.Context, q Query) ([]LinkAttack, err
 			return out, nil
 		}
 	}
+}
+
+// customerID returns the ID of the customer that an ID, a name or an address selects. It returns an
+// unknown one unchanged, because a deleted customer may still have incidents.
+func (api API) customerID(ctx context.Context, customer string) (string, error) {
+	if customer == "" {
+		return "", nil
+	}
+	r, err := api.Inventory.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Customer", Name: customer}, ResolveCustomer: true})
+	if status.Code(err) == codes.NotFound {
+		return customer, nil
+	}
+	return r.GetDocument().GetCustomer().GetId(), err
 }
 
 // callerCustomer returns the ID of the customer whose credentials make the calls. It is used after

@@ -74,7 +74,8 @@ func (o *Customer) filterInventoryResponse(resp any) (any, error) {
 		}
 		return out, nil
 	case *pb.GetLoadResponse:
-		// The request was already restricted to the customer, and the response names no router.
+		// The request was already restricted to the customer, and the response names no router. The
+		// diagnosis was derived from the data that the customer may see.
 		return r, nil
 	case *pb.GetDocumentResponse:
 		return &pb.GetDocumentResponse{Document: o.filterDocument(r.GetDocument()), Read: r.GetRead()}, nil
@@ -302,6 +303,9 @@ func (o *Customer) filterAttack(in *pb.Attack) *pb.Attack {
 		Hit: in.GetHit(), Estimated: in.GetEstimated(), InboundBitsPerSecond: in.GetInboundBitsPerSecond(), PassedShare: in.PassedShare,
 		PeakBitsPerSecond: in.GetPeakBitsPerSecond(), Effect: in.GetEffect(), Mitigations: in.GetMitigations(), Doubtful: in.GetDoubtful(),
 		Incident: in.GetIncident(), Harmless: in.GetHarmless(), Status: in.GetStatus(),
+	}
+	if mark := in.GetMark(); mark != nil {
+		out.Mark = &pb.IncidentMark{NotAnAttack: mark.GetNotAnAttack(), At: mark.GetAt()}
 	}
 	out.Targets = slices.DeleteFunc(slices.Clone(out.GetTargets()), func(t string) bool { return !o.ownsPrefix(t) })
 	if len(out.GetTargets()) < len(in.GetTargets()) {

@@ -25,6 +25,8 @@ const (
 	ExitUnavailable = 5
 	ExitDenied      = 6
 	ExitPending     = 7
+	ExitWarning     = 8
+	ExitUrgent      = 9
 )
 
 // OutcomeIsUnknown reports whether a write that ended with the exit code may have taken effect.
@@ -47,6 +49,8 @@ func ExitCodes() []ExitCode {
 		{ExitUnavailable, "unavailable: no server answers, no leader, or overloaded; try again, with the same --request-id if it was a write"},
 		{ExitDenied, "not permitted: the client's role lacks permission, or the client or server certificate was not accepted"},
 		{ExitPending, "pending: the request was recorded and takes effect only after a second person approves it"},
+		{ExitWarning, "warning: tidegate status found something to repair, but nothing urgent"},
+		{ExitUrgent, "urgent: tidegate status found that a person is needed now"},
 	}
 }
 
@@ -82,6 +86,11 @@ type PendingError struct{ Verdict *pb.Verdict }
 func (e *PendingError) Error() string {
 	return fmt.Sprintf("awaits approval (%s): %s", e.Verdict.GetApproval(), e.Verdict.GetText())
 }
+
+// UnhealthyError reports that the status of the installation shows problems.
+type UnhealthyError struct{ Urgent bool }
+
+func (e *UnhealthyError) Error() string { return "the installation has problems" }
 
 // RequestError is like VerdictError, but also returns a *PendingError if the request awaits
 // approval. It is meant for operator requests, which have no effect until they are approved.
@@ -127,6 +136,12 @@ func ExitCodeFor(err error) int {
 	}
 	if _, ok := errors.AsType[*PendingError](err); ok {
 		return ExitPending
+	}
+	if e, ok := errors.AsType[*UnhealthyError](err); ok {
+		if e.Urgent {
+			return ExitUrgent
+		}
+		return ExitWarning
 	}
 	switch status.Code(err) {
 	case codes.InvalidArgument, codes.OutOfRange:

@@ -23,16 +23,24 @@ import (
 
 // CustomerCommand returns the command "tidegate customer".
 func CustomerCommand(a *cli.App) *cobra.Command {
-	return a.NewCommandGroup("customer", "show customers and their traffic, look up an address, and preview their mail", "",
+	return a.NewCommandGroup("customer", "show customers and their traffic, look up an address, and preview their mail",
+		"Wherever a command takes a customer's ID, it also takes its whole name or one of its addresses.",
 		customerListCommand(a), customerShowCommand(a), customerTrafficCommand(a),
 		customerAdoptCapacityCommand(a), customerLookupCommand(a), customerPreviewMailCommand(a))
 }
 
 func customerListCommand(a *cli.App) *cobra.Command {
-	return a.NewLongRunningCommand("list", "list customers", "", cli.ExactArgs(),
-		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
-			return p.Customers(a.DocumentPages(ctx, c, "Customer"))
+	return a.NewLongRunningCommand("list [SEARCH]", "list customers, or search them by name, address, contact or interface", "", cli.OptionalArg("SEARCH"),
+		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
+			return p.Customers(cli.Paginate(ctx, func(ctx context.Context, token string) (*pb.ListDocumentsResponse, error) {
+				return c.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: "Customer", Search: cmp.Or(args...), PageSize: cli.ListPageSize, PageToken: token})
+			}))
 		})
+}
+
+// getCustomer fetches the document of the customer with the given ID, name or address.
+func getCustomer(ctx context.Context, c *client.Client, customer string) (*pb.GetDocumentResponse, error) {
+	return c.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Customer", Name: customer}, ResolveCustomer: true})
 }
 
 func customerShowCommand(a *cli.App) *cobra.Command {
@@ -41,7 +49,7 @@ func customerShowCommand(a *cli.App) *cobra.Command {
 		func(ctx context.Context, p *output.Printer, args []string) error {
 			var r *pb.GetDocumentResponse
 			if err := a.WithClientAndTimeout(ctx, func(ctx context.Context, c *client.Client) (err error) {
-				r, err = c.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Customer", Name: args[0]}})
+				r, err = getCustomer(ctx, c, args[0])
 				return err
 			}); err != nil {
 				return err
@@ -103,7 +111,7 @@ func documentWithMeasuredCapacity(ctx context.Context, c *client.Client, id stri
 	if err != nil {
 		return nil, err
 	}
-	stored, err := c.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Customer", Name: id}})
+	stored, err := getCustomer(ctx, c, id)
 	if err != nil {
 		return nil, err
 	}
@@ -137,7 +145,7 @@ func customerPreviewMailCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return &client.UsageError{Text: err.Error()}
 			}
-			r, err := c.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Customer", Name: args[0]}})
+			r, err := getCustomer(ctx, c, args[0])
 			if err != nil {
 				return err
 			}
@@ -158,25 +166,27 @@ func customerPreviewMailCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-const customerTrafficLong = `Shows the inbound traffic of a customer, address or prefix, whether or not it is under
-attack: the current load compared with the capacity and the normal load, a chart, and the
-top hosts, services and sources. Without an argument, it lists the most utilised lines.
+const customerTrafficLong = `Says why a customer's connection is slow, and what to do next. The verdict covers the transit
+circuits, attacks, tidegate's own rules and the line. The inbound traffic of the customer, address
+or prefix follows: the load compared with the capacity and the normal load, a chart, and the top
+hosts, services and sources. Without an argument, it lists the most utilised lines.
 
   tidegate customer traffic
   tidegate customer traffic uni-a
+  tidegate customer traffic "Hospital 7"
   tidegate customer traffic 203.0.113.9 --last 6h`
 
 func customerTrafficCommand(a *cli.App) *cobra.Command {
 	var last time.Duration
 	var limit uint32
-	cmd := a.NewLongRunningCommand("traffic [ID|ADDRESS]", "show a customer's inbound traffic, or the most utilised lines",
-		customerTrafficLong, cli.OptionalArg("ID|ADDRESS"),
+	cmd := a.NewLongRunningCommand("traffic [ID|NAME|ADDRESS]", "show why a customer is slow, or the most utilised lines",
+		customerTrafficLong, cli.OptionalArg("ID|NAME|ADDRESS"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			if len(args) == 0 {
 				return showMostUtilizedLines(ctx, c, p, limit)
 			}
 			req := &pb.GetLoadRequest{Last: cli.OptionalDuration(last)}
-			if _, err := spelling.Prefix(args[0]); err == nil || strings.ContainsAny(args[0], ":/") {
+			if _, err := spelling.Prefix(args[0]); err == nil || resemblesAddress(args[0]) {
 				req.Target = args[0]
 			} else {
 				req.Customer = args[0]
@@ -185,28 +195,20 @@ func customerTrafficCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if r.GetUnknown() != "" {
-				return unknownTrafficError(r)
+			if err := p.CustomerLoad(r); err != nil || r.GetUnknown() == "" {
+				return err
 			}
-			return p.CustomerLoad(r)
+			return fmt.Errorf("cannot show the traffic: %s", r.GetUnknown())
 		})
 	cli.DurationVar(cmd.Flags(), &last, "last", 0, "the period of the chart, 5m to 12h (default 1h)")
 	cmd.Flags().Uint32Var(&limit, "limit", 0, "number of customer lines to list (default 10)")
 	return cmd
 }
 
-// unknownTrafficError returns the error for a load response without flow samples. The message
-// includes the line's state and probe results, if they are known.
-func unknownTrafficError(r *pb.GetLoadResponse) error {
-	clauses := append([]string{r.GetUnknown()}, r.GetMissing()...)
-	description := collectorhealth.DescribeLine(r.GetLine())
-	if description.State != "" {
-		clauses = append(clauses, "the line is "+description.State)
-	}
-	if description.Probes != "" {
-		clauses = append(clauses, "probes: "+description.Probes)
-	}
-	return fmt.Errorf("cannot show the traffic: %s", strings.Join(clauses, "; "))
+// resemblesAddress reports whether text is a mistyped address or prefix rather than a name, which
+// may also contain a colon or a slash.
+func resemblesAddress(text string) bool {
+	return strings.ContainsAny(text, ":/") && strings.Trim(text, "0123456789abcdefABCDEF.:/") == ""
 }
 
 func showMostUtilizedLines(ctx context.Context, c *client.Client, p *output.Printer, limit uint32) error {

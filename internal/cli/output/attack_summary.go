@@ -38,6 +38,7 @@ func (p *Printer) Attack(r *pb.GetAttackResponse) error {
 	}
 	c := &card{p: p}
 	c.addAssessment(status, assessment, reasonUnlessRedundant(assessment, a.GetWhy(), a.GetLink()))
+	c.add("Decision", incident.DescribeMark(a.GetMark())).essential = true
 	victim := joinNonEmpty(" of ", summarizeTargets(a), cmp.Or(a.GetCustomerName(), a.GetCustomer()))
 	c.add("Attack", fmt.Sprintf("%s on %s, %s", cmp.Or(a.GetVector(), "traffic"), victim, period))
 	c.add("Rate", describeAttackRate(s))

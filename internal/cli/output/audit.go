@@ -32,10 +32,11 @@ func (p *Printer) Audit(r *pb.AuditServiceListResponse) error {
 		}
 		at, changes := p.formatShortTime(rec.GetAt()), strings.Join(kinds, " ")
 		outcome, _ := display.Event(rec.GetOutcome(), "")
+		outcome = cmp.Or(display.AuditNote(rec.GetDifferences()), outcome)
 		if p.Wide {
 			at = p.formatTime(rec.GetAt())
 		}
-		objects := strings.Join(rec.GetObjects(), " ")
+		objects := describeAuditSubjects(rec)
 		if rec.GetMore() > 0 {
 			objects += fmt.Sprintf(" +%d", rec.GetMore())
 		}
@@ -55,6 +56,24 @@ func (p *Printer) Audit(r *pb.AuditServiceListResponse) error {
 	}
 	p.warnIfStale(r.GetRead())
 	return nil
+}
+
+// describeAuditSubjects lists the objects of an audit record. A mitigation or an incident comes with
+// its first target and its customer.
+func describeAuditSubjects(rec *pb.AuditRecord) string {
+	var out []string
+	for _, s := range rec.GetSubjects() {
+		text := s.GetKind() + "/" + s.GetName()
+		if targets := s.GetTargets(); len(targets) > 0 {
+			first := targets[0]
+			if more := s.GetTargetCount() - 1; more > 0 {
+				first += fmt.Sprintf(" +%d", more)
+			}
+			text = s.GetName() + " (" + joinNonEmpty(" of ", first, s.GetCustomer()) + ")"
+		}
+		out = append(out, text)
+	}
+	return cmp.Or(strings.Join(out, " "), strings.Join(rec.GetObjects(), " "))
 }
 
 // AuditVerified prints the result of a node's verification of the audit chain, and reports whether

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/tidegate/tidegate/internal/display"
 )
 
 // maxCardLines is the height of a card without -o wide. It leaves room for the prompt and the
@@ -42,12 +44,8 @@ func (c *card) add(label string, texts ...string) *cardField {
 
 // addNextAction appends the advice for the next action, with the command at its end on a line of its own.
 func (c *card) addNextAction(advice string) {
-	text, arguments, found := strings.Cut(advice, ": tidegate ")
-	if !found {
-		c.add("Next", advice)
-		return
-	}
-	c.add("Next", text+":").command = "tidegate " + oneLine(arguments)
+	text, command := display.SplitAdvice(advice)
+	c.add("Next", text).command = oneLine(command)
 }
 
 // height returns the number of terminal lines that the card occupies.

@@ -107,7 +107,8 @@ func (c *card) addCustomerIncident(in *pb.Incident) {
 	if in.GetHarmedFor() != nil {
 		harm = fmt.Sprintf("harm for %s, unknown for %s", FormatDuration(in.GetHarmedFor().AsDuration()), FormatDuration(in.GetUnknownFor().AsDuration()))
 	}
-	if by := in.GetMark().GetBy(); by != "" {
+	c.add("Decision", incident.DescribeMark(in.GetMark())).essential = true
+	if by := in.GetMark().GetBy(); by != "" && !in.GetMark().GetNotAnAttack() {
 		mark = "marked by " + by + ": " + in.GetMark().GetReason()
 	}
 	c.add("Outcome", joinNonEmpty("; ", incident.Outcome(in), mark, harm, rules))

@@ -5,13 +5,14 @@ import (
 	"fmt"
 
 	"github.com/tidegate/tidegate/internal/display"
+	"github.com/tidegate/tidegate/internal/health"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// CustomerLoad prints the current traffic to a customer or an address, with its baseline, capacity
-// and composition.
+// CustomerLoad prints the diagnosis of a customer, and the current traffic to the customer or an
+// address with its baseline, capacity and composition.
 func (p *Printer) CustomerLoad(r *pb.GetLoadResponse) error {
 	if done, err := p.printIfStructured(r); done {
 		return err
@@ -22,6 +23,13 @@ func (p *Printer) CustomerLoad(r *pb.GetLoadResponse) error {
 		usual = "~" + format.Rate(r.GetUsualBitsPerSecond())
 	}
 	p.printField("Customer", oneLine(cmp.Or(r.GetCustomerName(), r.GetCustomer(), "none")))
+	p.printDiagnosis(r.GetDiagnosis())
+	p.printLineAssessment(r)
+	p.printListField("Note", r.GetMissing(), 0)
+	if r.GetUnknown() != "" {
+		p.warnIfStale(r.GetRead())
+		return nil
+	}
 	p.printListField("Addresses", r.GetTargets(), maxShownRules)
 	p.printField("Offered", load)
 	if used := display.Utilization(r.GetDeliveredBitsPerSecond(), r.GetCapacityBitsPerSecond()); used != "" && r.DeliveredBitsPerSecond != nil {
@@ -29,15 +37,13 @@ func (p *Printer) CustomerLoad(r *pb.GetLoadResponse) error {
 	}
 	p.printField("Usual", usual)
 	p.printField("Capacity", cmp.Or(format.RateIfKnown(r.GetCapacityBitsPerSecond()), "not stated"))
-	p.printLineAssessment(r)
-	p.printListField("Note", r.GetMissing(), 0)
 	c := &card{p: p}
 	c.addChart(&pb.AttackSummary{Traffic: r.GetTraffic()}, false)
 	c.print()
 	if len(r.GetComposition()) > 0 {
 		p.printBreakdowns("NOW", r.GetComposition())
 	}
-	p.Sentence("Estimated from flow samples at %s. Percentages refer to bytes.", p.formatTime(r.GetSampled()))
+	p.Sentence("Estimated from flow samples at %s%s. Percentages refer to bytes.", p.formatTime(r.GetSampled()), health.Age(r.GetSampled().AsTime(), p.Now))
 	p.Sentence("Most routers sample before they filter, so Offered includes traffic that rules drop.")
 	p.warnIfStale(r.GetRead())
 	return nil
@@ -50,12 +56,14 @@ func (p *Printer) printLineAssessment(r *pb.GetLoadResponse) {
 		return
 	}
 	words := collectorhealth.DescribeLine(r.GetLine())
+	if r.GetDiagnosis() == nil { // A node from before an upgrade sends none.
+		p.printField("Line", cmp.Or(words.State, "unknown"))
+	}
+	p.printField("Probes", cmp.Or(words.Probes, r.GetUnprobed()))
 	p.printField("Carries", words.Capacity)
 	if words.Adoptable {
 		p.printField(" ", "To save this capacity: tidegate customer adopt-capacity "+r.GetCustomer())
 	}
-	p.printField("Line", cmp.Or(words.State, "unknown"))
-	p.printField("Probes", cmp.Or(words.Probes, r.GetUnprobed()))
 }
 
 // MostUtilizedLines prints the load of customer lines and shared circuits.
@@ -74,7 +82,7 @@ func (p *Printer) MostUtilizedLines(r *pb.ListLinesResponse) error {
 	}
 	p.printTable(t)
 	p.printField("Note", r.GetUnknown())
-	p.Sentence("Estimated from flow samples at %s.", p.formatTime(r.GetSampled()))
+	p.Sentence("Estimated from flow samples at %s%s.", p.formatTime(r.GetSampled()), health.Age(r.GetSampled().AsTime(), p.Now))
 	p.warnIfStale(r.GetRead())
 	return nil
 }

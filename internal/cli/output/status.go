@@ -24,6 +24,9 @@ func attackStatusCell(a *pb.Attack) cell {
 	} else if id := a.GetMitigation(); id != "" {
 		out.text += " (" + id + ")"
 	}
+	if a.GetMark().GetNotAnAttack() {
+		out.text = "false alarm, " + out.text
+	}
 	return out
 }
 

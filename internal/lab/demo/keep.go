@@ -22,6 +22,7 @@ The URL works once, within five minutes; "tidegate desk" prints a new one. In an
   export TIDEGATE_SERVER=%s
   export TIDEGATE_TLS_DIR=%s
 
+  tidegate status
   tidegate attack list
   tidegate rules
   tidegate cluster status

@@ -110,7 +110,10 @@ type AuditRecord struct {
 	// information. It is not an input of the hash, because digest already covers it.
 	Outcome string `protobuf:"bytes,13,opt,name=outcome,proto3" json:"outcome,omitempty"`
 	// Up to 100 changed document fields, each as "KIND/NAME FIELD: BEFORE -> AFTER".
-	Differences   []string `protobuf:"bytes,14,rep,name=differences,proto3" json:"differences,omitempty"`
+	Differences []string `protobuf:"bytes,14,rep,name=differences,proto3" json:"differences,omitempty"`
+	// The objects, and any incident that the record marks, with their customers and targets. Like
+	// outcome, the node adds them from its current state, and they are not an input of the hash.
+	Subjects      []*AuditSubject `protobuf:"bytes,15,rep,name=subjects,proto3" json:"subjects,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -243,6 +246,101 @@ func (x *AuditRecord) GetDifferences() []string {
 	return nil
 }
 
+func (x *AuditRecord) GetSubjects() []*AuditSubject {
+	if x != nil {
+		return x.Subjects
+	}
+	return nil
+}
+
+// AuditSubject describes an object of an audit record.
+type AuditSubject struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The two parts of the object's KIND/NAME, such as "Mitigation" and "M12".
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// The object's customer, or empty if it has none or the node no longer has the object.
+	Customer     string `protobuf:"bytes,3,opt,name=customer,proto3" json:"customer,omitempty"`
+	CustomerName string `protobuf:"bytes,4,opt,name=customer_name,json=customerName,proto3" json:"customer_name,omitempty"`
+	// The first targets of a mitigation or an incident, and their total number.
+	Targets       []string `protobuf:"bytes,5,rep,name=targets,proto3" json:"targets,omitempty"`
+	TargetCount   uint32   `protobuf:"varint,6,opt,name=target_count,json=targetCount,proto3" json:"target_count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AuditSubject) Reset() {
+	*x = AuditSubject{}
+	mi := &file_tidegate_v1_audit_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AuditSubject) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AuditSubject) ProtoMessage() {}
+
+func (x *AuditSubject) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_audit_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AuditSubject.ProtoReflect.Descriptor instead.
+func (*AuditSubject) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_audit_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *AuditSubject) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *AuditSubject) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *AuditSubject) GetCustomer() string {
+	if x != nil {
+		return x.Customer
+	}
+	return ""
+}
+
+func (x *AuditSubject) GetCustomerName() string {
+	if x != nil {
+		return x.CustomerName
+	}
+	return ""
+}
+
+func (x *AuditSubject) GetTargets() []string {
+	if x != nil {
+		return x.Targets
+	}
+	return nil
+}
+
+func (x *AuditSubject) GetTargetCount() uint32 {
+	if x != nil {
+		return x.TargetCount
+	}
+	return 0
+}
+
 // AuditChange counts the changes of one kind in an audit record.
 type AuditChange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -254,7 +352,7 @@ type AuditChange struct {
 
 func (x *AuditChange) Reset() {
 	*x = AuditChange{}
-	mi := &file_tidegate_v1_audit_proto_msgTypes[1]
+	mi := &file_tidegate_v1_audit_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -266,7 +364,7 @@ func (x *AuditChange) String() string {
 func (*AuditChange) ProtoMessage() {}
 
 func (x *AuditChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_audit_proto_msgTypes[1]
+	mi := &file_tidegate_v1_audit_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -279,7 +377,7 @@ func (x *AuditChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditChange.ProtoReflect.Descriptor instead.
 func (*AuditChange) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_audit_proto_rawDescGZIP(), []int{1}
+	return file_tidegate_v1_audit_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *AuditChange) GetKind() string {
@@ -303,12 +401,14 @@ type AuditServiceListRequest struct {
 	// The maximum number of records to return, up to 10,000. Zero means 100.
 	Limit uint32                 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
 	Since *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=since,proto3" json:"since,omitempty"`
-	// Selects records by principal (ROLE/NAME) or by role, such as "operator". Empty selects all.
+	// Selects records by principal (ROLE/NAME), or by its role, name, token or account. Empty selects
+	// all.
 	By string `protobuf:"bytes,4,opt,name=by,proto3" json:"by,omitempty"`
 	// Selects records with this kind of change, such as "PutDocument". Empty selects all.
 	Change string `protobuf:"bytes,5,opt,name=change,proto3" json:"change,omitempty"`
-	// Selects records that changed this object (KIND/NAME), such as "Mitigation/M12". Empty selects
-	// all.
+	// Selects records that changed this object, such as "Mitigation/M12" or "M12". A customer's ID or
+	// name also selects its mitigations and incidents, and an address those that target it. Empty
+	// selects all.
 	Object      string `protobuf:"bytes,6,opt,name=object,proto3" json:"object,omitempty"`
 	NewestFirst bool   `protobuf:"varint,7,opt,name=newest_first,json=newestFirst,proto3" json:"newest_first,omitempty"`
 	// If true, omits the lease records that the leader writes every 30 seconds to show that it is
@@ -320,7 +420,7 @@ type AuditServiceListRequest struct {
 
 func (x *AuditServiceListRequest) Reset() {
 	*x = AuditServiceListRequest{}
-	mi := &file_tidegate_v1_audit_proto_msgTypes[2]
+	mi := &file_tidegate_v1_audit_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -332,7 +432,7 @@ func (x *AuditServiceListRequest) String() string {
 func (*AuditServiceListRequest) ProtoMessage() {}
 
 func (x *AuditServiceListRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_audit_proto_msgTypes[2]
+	mi := &file_tidegate_v1_audit_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -345,7 +445,7 @@ func (x *AuditServiceListRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditServiceListRequest.ProtoReflect.Descriptor instead.
 func (*AuditServiceListRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_audit_proto_rawDescGZIP(), []int{2}
+	return file_tidegate_v1_audit_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *AuditServiceListRequest) GetAfter() uint64 {
@@ -420,7 +520,7 @@ type AuditServiceListResponse struct {
 
 func (x *AuditServiceListResponse) Reset() {
 	*x = AuditServiceListResponse{}
-	mi := &file_tidegate_v1_audit_proto_msgTypes[3]
+	mi := &file_tidegate_v1_audit_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -432,7 +532,7 @@ func (x *AuditServiceListResponse) String() string {
 func (*AuditServiceListResponse) ProtoMessage() {}
 
 func (x *AuditServiceListResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_audit_proto_msgTypes[3]
+	mi := &file_tidegate_v1_audit_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -445,7 +545,7 @@ func (x *AuditServiceListResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditServiceListResponse.ProtoReflect.Descriptor instead.
 func (*AuditServiceListResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_audit_proto_rawDescGZIP(), []int{3}
+	return file_tidegate_v1_audit_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *AuditServiceListResponse) GetRecords() []*AuditRecord {
@@ -495,7 +595,7 @@ type VerifyRequest struct {
 
 func (x *VerifyRequest) Reset() {
 	*x = VerifyRequest{}
-	mi := &file_tidegate_v1_audit_proto_msgTypes[4]
+	mi := &file_tidegate_v1_audit_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -507,7 +607,7 @@ func (x *VerifyRequest) String() string {
 func (*VerifyRequest) ProtoMessage() {}
 
 func (x *VerifyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_audit_proto_msgTypes[4]
+	mi := &file_tidegate_v1_audit_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -520,7 +620,7 @@ func (x *VerifyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyRequest.ProtoReflect.Descriptor instead.
 func (*VerifyRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_audit_proto_rawDescGZIP(), []int{4}
+	return file_tidegate_v1_audit_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *VerifyRequest) GetSeq() uint64 {
@@ -559,7 +659,7 @@ type VerifyResponse struct {
 
 func (x *VerifyResponse) Reset() {
 	*x = VerifyResponse{}
-	mi := &file_tidegate_v1_audit_proto_msgTypes[5]
+	mi := &file_tidegate_v1_audit_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -571,7 +671,7 @@ func (x *VerifyResponse) String() string {
 func (*VerifyResponse) ProtoMessage() {}
 
 func (x *VerifyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_audit_proto_msgTypes[5]
+	mi := &file_tidegate_v1_audit_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -584,7 +684,7 @@ func (x *VerifyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyResponse.ProtoReflect.Descriptor instead.
 func (*VerifyResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_audit_proto_rawDescGZIP(), []int{5}
+	return file_tidegate_v1_audit_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *VerifyResponse) GetMatch() AuditMatch {
@@ -647,7 +747,7 @@ var File_tidegate_v1_audit_proto protoreflect.FileDescriptor
 
 const file_tidegate_v1_audit_proto_rawDesc = "" +
 	"\n" +
-	"\x17tidegate/v1/audit.proto\x12\vtidegate.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1ctidegate/v1/mitigation.proto\"\x86\x03\n" +
+	"\x17tidegate/v1/audit.proto\x12\vtidegate.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1ctidegate/v1/mitigation.proto\"\xbd\x03\n" +
 	"\vAuditRecord\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12*\n" +
@@ -664,7 +764,15 @@ const file_tidegate_v1_audit_proto_rawDesc = "" +
 	"\x04prev\x18\v \x01(\tR\x04prev\x12\x12\n" +
 	"\x04hash\x18\f \x01(\tR\x04hash\x12\x18\n" +
 	"\aoutcome\x18\r \x01(\tR\aoutcome\x12 \n" +
-	"\vdifferences\x18\x0e \x03(\tR\vdifferences\"7\n" +
+	"\vdifferences\x18\x0e \x03(\tR\vdifferences\x125\n" +
+	"\bsubjects\x18\x0f \x03(\v2\x19.tidegate.v1.AuditSubjectR\bsubjects\"\xb4\x01\n" +
+	"\fAuditSubject\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +
+	"\bcustomer\x18\x03 \x01(\tR\bcustomer\x12#\n" +
+	"\rcustomer_name\x18\x04 \x01(\tR\fcustomerName\x12\x18\n" +
+	"\atargets\x18\x05 \x03(\tR\atargets\x12!\n" +
+	"\ftarget_count\x18\x06 \x01(\rR\vtargetCount\"7\n" +
 	"\vAuditChange\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\rR\x05count\"\x81\x02\n" +
@@ -719,36 +827,38 @@ func file_tidegate_v1_audit_proto_rawDescGZIP() []byte {
 }
 
 var file_tidegate_v1_audit_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tidegate_v1_audit_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_tidegate_v1_audit_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_tidegate_v1_audit_proto_goTypes = []any{
 	(AuditMatch)(0),                  // 0: tidegate.v1.AuditMatch
 	(*AuditRecord)(nil),              // 1: tidegate.v1.AuditRecord
-	(*AuditChange)(nil),              // 2: tidegate.v1.AuditChange
-	(*AuditServiceListRequest)(nil),  // 3: tidegate.v1.AuditServiceListRequest
-	(*AuditServiceListResponse)(nil), // 4: tidegate.v1.AuditServiceListResponse
-	(*VerifyRequest)(nil),            // 5: tidegate.v1.VerifyRequest
-	(*VerifyResponse)(nil),           // 6: tidegate.v1.VerifyResponse
-	(*timestamppb.Timestamp)(nil),    // 7: google.protobuf.Timestamp
-	(*ReadInfo)(nil),                 // 8: tidegate.v1.ReadInfo
+	(*AuditSubject)(nil),             // 2: tidegate.v1.AuditSubject
+	(*AuditChange)(nil),              // 3: tidegate.v1.AuditChange
+	(*AuditServiceListRequest)(nil),  // 4: tidegate.v1.AuditServiceListRequest
+	(*AuditServiceListResponse)(nil), // 5: tidegate.v1.AuditServiceListResponse
+	(*VerifyRequest)(nil),            // 6: tidegate.v1.VerifyRequest
+	(*VerifyResponse)(nil),           // 7: tidegate.v1.VerifyResponse
+	(*timestamppb.Timestamp)(nil),    // 8: google.protobuf.Timestamp
+	(*ReadInfo)(nil),                 // 9: tidegate.v1.ReadInfo
 }
 var file_tidegate_v1_audit_proto_depIdxs = []int32{
-	7,  // 0: tidegate.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	2,  // 1: tidegate.v1.AuditRecord.changes:type_name -> tidegate.v1.AuditChange
-	7,  // 2: tidegate.v1.AuditServiceListRequest.since:type_name -> google.protobuf.Timestamp
-	1,  // 3: tidegate.v1.AuditServiceListResponse.records:type_name -> tidegate.v1.AuditRecord
-	8,  // 4: tidegate.v1.AuditServiceListResponse.read:type_name -> tidegate.v1.ReadInfo
-	0,  // 5: tidegate.v1.VerifyResponse.match:type_name -> tidegate.v1.AuditMatch
-	1,  // 6: tidegate.v1.VerifyResponse.head:type_name -> tidegate.v1.AuditRecord
-	8,  // 7: tidegate.v1.VerifyResponse.read:type_name -> tidegate.v1.ReadInfo
-	3,  // 8: tidegate.v1.AuditService.List:input_type -> tidegate.v1.AuditServiceListRequest
-	5,  // 9: tidegate.v1.AuditService.Verify:input_type -> tidegate.v1.VerifyRequest
-	4,  // 10: tidegate.v1.AuditService.List:output_type -> tidegate.v1.AuditServiceListResponse
-	6,  // 11: tidegate.v1.AuditService.Verify:output_type -> tidegate.v1.VerifyResponse
-	10, // [10:12] is the sub-list for method output_type
-	8,  // [8:10] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	8,  // 0: tidegate.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	3,  // 1: tidegate.v1.AuditRecord.changes:type_name -> tidegate.v1.AuditChange
+	2,  // 2: tidegate.v1.AuditRecord.subjects:type_name -> tidegate.v1.AuditSubject
+	8,  // 3: tidegate.v1.AuditServiceListRequest.since:type_name -> google.protobuf.Timestamp
+	1,  // 4: tidegate.v1.AuditServiceListResponse.records:type_name -> tidegate.v1.AuditRecord
+	9,  // 5: tidegate.v1.AuditServiceListResponse.read:type_name -> tidegate.v1.ReadInfo
+	0,  // 6: tidegate.v1.VerifyResponse.match:type_name -> tidegate.v1.AuditMatch
+	1,  // 7: tidegate.v1.VerifyResponse.head:type_name -> tidegate.v1.AuditRecord
+	9,  // 8: tidegate.v1.VerifyResponse.read:type_name -> tidegate.v1.ReadInfo
+	4,  // 9: tidegate.v1.AuditService.List:input_type -> tidegate.v1.AuditServiceListRequest
+	6,  // 10: tidegate.v1.AuditService.Verify:input_type -> tidegate.v1.VerifyRequest
+	5,  // 11: tidegate.v1.AuditService.List:output_type -> tidegate.v1.AuditServiceListResponse
+	7,  // 12: tidegate.v1.AuditService.Verify:output_type -> tidegate.v1.VerifyResponse
+	11, // [11:13] is the sub-list for method output_type
+	9,  // [9:11] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_audit_proto_init() }
@@ -763,7 +873,7 @@ func file_tidegate_v1_audit_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidegate_v1_audit_proto_rawDesc), len(file_tidegate_v1_audit_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   6,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -3635,10 +3635,12 @@ func (x *ApplyResponse) GetStillCarried() []*Carrier {
 }
 
 type GetDocumentRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Ref           *DocumentRef           `protobuf:"bytes,1,opt,name=ref,proto3" json:"ref,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Ref   *DocumentRef           `protobuf:"bytes,1,opt,name=ref,proto3" json:"ref,omitempty"`
+	// If true and the kind is Customer, ref.name may also be the customer's name or address.
+	ResolveCustomer bool `protobuf:"varint,2,opt,name=resolve_customer,json=resolveCustomer,proto3" json:"resolve_customer,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *GetDocumentRequest) Reset() {
@@ -3676,6 +3678,13 @@ func (x *GetDocumentRequest) GetRef() *DocumentRef {
 		return x.Ref
 	}
 	return nil
+}
+
+func (x *GetDocumentRequest) GetResolveCustomer() bool {
+	if x != nil {
+		return x.ResolveCustomer
+	}
+	return false
 }
 
 type GetDocumentResponse struct {
@@ -4403,9 +4412,10 @@ const file_tidegate_v1_inventory_proto_rawDesc = "" +
 	"\x04plan\x18\x01 \x01(\v2\x11.tidegate.v1.PlanR\x04plan\x12,\n" +
 	"\x05write\x18\x02 \x01(\v2\x16.tidegate.v1.WriteInfoR\x05write\x12.\n" +
 	"\averdict\x18\x14 \x01(\v2\x14.tidegate.v1.VerdictR\averdict\x12:\n" +
-	"\rstill_carried\x18\xd2\x01 \x03(\v2\x14.tidegate.v1.CarrierR\fstillCarried\"@\n" +
+	"\rstill_carried\x18\xd2\x01 \x03(\v2\x14.tidegate.v1.CarrierR\fstillCarried\"k\n" +
 	"\x12GetDocumentRequest\x12*\n" +
-	"\x03ref\x18\x01 \x01(\v2\x18.tidegate.v1.DocumentRefR\x03ref\"s\n" +
+	"\x03ref\x18\x01 \x01(\v2\x18.tidegate.v1.DocumentRefR\x03ref\x12)\n" +
+	"\x10resolve_customer\x18\x02 \x01(\bR\x0fresolveCustomer\"s\n" +
 	"\x13GetDocumentResponse\x121\n" +
 	"\bdocument\x18\x01 \x01(\v2\x15.tidegate.v1.DocumentR\bdocument\x12)\n" +
 	"\x04read\x18\x02 \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\"\xa3\x01\n" +

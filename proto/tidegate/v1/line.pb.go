@@ -39,7 +39,10 @@ type Line struct {
 	ProbeLossShare *float64 `protobuf:"fixed64,5,opt,name=probe_loss_share,json=probeLossShare,proto3,oneof" json:"probe_loss_share,omitempty"`
 	// The median delay of the echo replies beyond the calibrated round-trip time. It is unset if
 	// there were no replies.
-	ProbeDelay    *durationpb.Duration `protobuf:"bytes,6,opt,name=probe_delay,json=probeDelay,proto3" json:"probe_delay,omitempty"`
+	ProbeDelay *durationpb.Duration `protobuf:"bytes,6,opt,name=probe_delay,json=probeDelay,proto3" json:"probe_delay,omitempty"`
+	// The reason why the state is unknown, as a clause. It is set only in the responses of
+	// LoadService and DetectionService.
+	Unknown       string `protobuf:"bytes,7,opt,name=unknown,proto3" json:"unknown,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -116,11 +119,18 @@ func (x *Line) GetProbeDelay() *durationpb.Duration {
 	return nil
 }
 
+func (x *Line) GetUnknown() string {
+	if x != nil {
+		return x.Unknown
+	}
+	return ""
+}
+
 var File_tidegate_v1_line_proto protoreflect.FileDescriptor
 
 const file_tidegate_v1_line_proto_rawDesc = "" +
 	"\n" +
-	"\x16tidegate/v1/line.proto\x12\vtidegate.v1\x1a\x1egoogle/protobuf/duration.proto\"\x96\x02\n" +
+	"\x16tidegate/v1/line.proto\x12\vtidegate.v1\x1a\x1egoogle/protobuf/duration.proto\"\xb0\x02\n" +
 	"\x04Line\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\tR\x06source\x127\n" +
@@ -128,7 +138,8 @@ const file_tidegate_v1_line_proto_rawDesc = "" +
 	"\x0fcapacity_source\x18\x04 \x01(\tR\x0ecapacitySource\x12-\n" +
 	"\x10probe_loss_share\x18\x05 \x01(\x01H\x00R\x0eprobeLossShare\x88\x01\x01\x12:\n" +
 	"\vprobe_delay\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"probeDelayB\x13\n" +
+	"probeDelay\x12\x18\n" +
+	"\aunknown\x18\a \x01(\tR\aunknownB\x13\n" +
 	"\x11_probe_loss_shareB;Z9github.com/tidegate/tidegate/proto/tidegate/v1;tidegatev1b\x06proto3"
 
 var (

@@ -26,7 +26,8 @@ const (
 // GetLoadRequest must specify a customer, a target, or both.
 type GetLoadRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The customer's ID. Traffic to customers that are nested in its prefixes is excluded.
+	// The customer's ID, name or address. Traffic to customers that are nested in its prefixes is
+	// excluded.
 	Customer string `protobuf:"bytes,1,opt,name=customer,proto3" json:"customer,omitempty"`
 	// The destination address or prefix.
 	Target string `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
@@ -124,8 +125,10 @@ type GetLoadResponse struct {
 	// The part of bits_per_second that reaches the line, which is the traffic that the rules pass,
 	// limited to the capacity. It is unset if unknown.
 	DeliveredBitsPerSecond *float64 `protobuf:"fixed64,20,opt,name=delivered_bits_per_second,json=deliveredBitsPerSecond,proto3,oneof" json:"delivered_bits_per_second,omitempty"`
-	unknownFields          protoimpl.UnknownFields
-	sizeCache              protoimpl.SizeCache
+	// Why the customer's connection is slow, or unset if the target belongs to no customer.
+	Diagnosis     *Diagnosis `protobuf:"bytes,21,opt,name=diagnosis,proto3" json:"diagnosis,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetLoadResponse) Reset() {
@@ -270,6 +273,177 @@ func (x *GetLoadResponse) GetDeliveredBitsPerSecond() float64 {
 	return 0
 }
 
+func (x *GetLoadResponse) GetDiagnosis() *Diagnosis {
+	if x != nil {
+		return x.Diagnosis
+	}
+	return nil
+}
+
+// Diagnosis says why a customer's connection is slow. It covers the whole customer, even if the
+// request selects one address.
+type Diagnosis struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The most likely cause: "transit", "attack", "rules" or "line". It is "none" if every check
+	// passed, and "unknown" if no cause was found but a check was not possible.
+	Cause string `protobuf:"bytes,1,opt,name=cause,proto3" json:"cause,omitempty"`
+	// The answer, in full sentences.
+	Verdict string `protobuf:"bytes,2,opt,name=verdict,proto3" json:"verdict,omitempty"`
+	// The next step, as text for people. It may end with a CLI command.
+	Advice string `protobuf:"bytes,3,opt,name=advice,proto3" json:"advice,omitempty"`
+	// The result of each check. Customers get none for the transit circuits.
+	Findings []*Finding `protobuf:"bytes,4,rep,name=findings,proto3" json:"findings,omitempty"`
+	// The incident, the mitigation and the upstream that the verdict refers to. Each may be empty.
+	Incident      string `protobuf:"bytes,5,opt,name=incident,proto3" json:"incident,omitempty"`
+	Mitigation    string `protobuf:"bytes,6,opt,name=mitigation,proto3" json:"mitigation,omitempty"`
+	Upstream      string `protobuf:"bytes,7,opt,name=upstream,proto3" json:"upstream,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Diagnosis) Reset() {
+	*x = Diagnosis{}
+	mi := &file_tidegate_v1_load_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Diagnosis) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Diagnosis) ProtoMessage() {}
+
+func (x *Diagnosis) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_load_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Diagnosis.ProtoReflect.Descriptor instead.
+func (*Diagnosis) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_load_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Diagnosis) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
+func (x *Diagnosis) GetVerdict() string {
+	if x != nil {
+		return x.Verdict
+	}
+	return ""
+}
+
+func (x *Diagnosis) GetAdvice() string {
+	if x != nil {
+		return x.Advice
+	}
+	return ""
+}
+
+func (x *Diagnosis) GetFindings() []*Finding {
+	if x != nil {
+		return x.Findings
+	}
+	return nil
+}
+
+func (x *Diagnosis) GetIncident() string {
+	if x != nil {
+		return x.Incident
+	}
+	return ""
+}
+
+func (x *Diagnosis) GetMitigation() string {
+	if x != nil {
+		return x.Mitigation
+	}
+	return ""
+}
+
+func (x *Diagnosis) GetUpstream() string {
+	if x != nil {
+		return x.Upstream
+	}
+	return ""
+}
+
+// Finding is the result of checking one possible cause.
+type Finding struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The possible cause: "transit", "attack", "rules" or "line".
+	Subject string `protobuf:"bytes,1,opt,name=subject,proto3" json:"subject,omitempty"`
+	// The result: "ok", "problem" or "unknown".
+	State string `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`
+	// The evidence or, if the result is unknown, the reason.
+	Text          string `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Finding) Reset() {
+	*x = Finding{}
+	mi := &file_tidegate_v1_load_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Finding) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Finding) ProtoMessage() {}
+
+func (x *Finding) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_load_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Finding.ProtoReflect.Descriptor instead.
+func (*Finding) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_load_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Finding) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *Finding) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *Finding) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
 type ListLinesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The maximum number of lines to return. Zero means 10.
@@ -280,7 +454,7 @@ type ListLinesRequest struct {
 
 func (x *ListLinesRequest) Reset() {
 	*x = ListLinesRequest{}
-	mi := &file_tidegate_v1_load_proto_msgTypes[2]
+	mi := &file_tidegate_v1_load_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -292,7 +466,7 @@ func (x *ListLinesRequest) String() string {
 func (*ListLinesRequest) ProtoMessage() {}
 
 func (x *ListLinesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_load_proto_msgTypes[2]
+	mi := &file_tidegate_v1_load_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -305,7 +479,7 @@ func (x *ListLinesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLinesRequest.ProtoReflect.Descriptor instead.
 func (*ListLinesRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_load_proto_rawDescGZIP(), []int{2}
+	return file_tidegate_v1_load_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ListLinesRequest) GetLimit() uint32 {
@@ -332,7 +506,7 @@ type ListLinesResponse struct {
 
 func (x *ListLinesResponse) Reset() {
 	*x = ListLinesResponse{}
-	mi := &file_tidegate_v1_load_proto_msgTypes[3]
+	mi := &file_tidegate_v1_load_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -344,7 +518,7 @@ func (x *ListLinesResponse) String() string {
 func (*ListLinesResponse) ProtoMessage() {}
 
 func (x *ListLinesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_load_proto_msgTypes[3]
+	mi := &file_tidegate_v1_load_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -357,7 +531,7 @@ func (x *ListLinesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLinesResponse.ProtoReflect.Descriptor instead.
 func (*ListLinesResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_load_proto_rawDescGZIP(), []int{3}
+	return file_tidegate_v1_load_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ListLinesResponse) GetLines() []*LineLoad {
@@ -409,7 +583,7 @@ type LineLoad struct {
 
 func (x *LineLoad) Reset() {
 	*x = LineLoad{}
-	mi := &file_tidegate_v1_load_proto_msgTypes[4]
+	mi := &file_tidegate_v1_load_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -421,7 +595,7 @@ func (x *LineLoad) String() string {
 func (*LineLoad) ProtoMessage() {}
 
 func (x *LineLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_load_proto_msgTypes[4]
+	mi := &file_tidegate_v1_load_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -434,7 +608,7 @@ func (x *LineLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LineLoad.ProtoReflect.Descriptor instead.
 func (*LineLoad) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_load_proto_rawDescGZIP(), []int{4}
+	return file_tidegate_v1_load_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *LineLoad) GetCustomer() string {
@@ -487,7 +661,7 @@ const file_tidegate_v1_load_proto_rawDesc = "" +
 	"\x0eGetLoadRequest\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x16\n" +
 	"\x06target\x18\x02 \x01(\tR\x06target\x12-\n" +
-	"\x04last\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04last\"\xad\x06\n" +
+	"\x04last\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04last\"\xe3\x06\n" +
 	"\x0fGetLoadResponse\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12#\n" +
 	"\rcustomer_name\x18\x02 \x01(\tR\fcustomerName\x12\x18\n" +
@@ -505,11 +679,26 @@ const file_tidegate_v1_load_proto_rawDesc = "" +
 	"\x04read\x18\r \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\x12%\n" +
 	"\x04line\x18\x0e \x01(\v2\x11.tidegate.v1.LineR\x04line\x12\x1a\n" +
 	"\bunprobed\x18\x0f \x01(\tR\bunprobed\x12>\n" +
-	"\x19delivered_bits_per_second\x18\x14 \x01(\x01H\x03R\x16deliveredBitsPerSecond\x88\x01\x01B\x12\n" +
+	"\x19delivered_bits_per_second\x18\x14 \x01(\x01H\x03R\x16deliveredBitsPerSecond\x88\x01\x01\x124\n" +
+	"\tdiagnosis\x18\x15 \x01(\v2\x16.tidegate.v1.DiagnosisR\tdiagnosisB\x12\n" +
 	"\x10_bits_per_secondB\x15\n" +
 	"\x13_packets_per_secondB\x18\n" +
 	"\x16_usual_bits_per_secondB\x1c\n" +
-	"\x1a_delivered_bits_per_second\"(\n" +
+	"\x1a_delivered_bits_per_second\"\xdd\x01\n" +
+	"\tDiagnosis\x12\x14\n" +
+	"\x05cause\x18\x01 \x01(\tR\x05cause\x12\x18\n" +
+	"\averdict\x18\x02 \x01(\tR\averdict\x12\x16\n" +
+	"\x06advice\x18\x03 \x01(\tR\x06advice\x120\n" +
+	"\bfindings\x18\x04 \x03(\v2\x14.tidegate.v1.FindingR\bfindings\x12\x1a\n" +
+	"\bincident\x18\x05 \x01(\tR\bincident\x12\x1e\n" +
+	"\n" +
+	"mitigation\x18\x06 \x01(\tR\n" +
+	"mitigation\x12\x1a\n" +
+	"\bupstream\x18\a \x01(\tR\bupstream\"M\n" +
+	"\aFinding\x12\x18\n" +
+	"\asubject\x18\x01 \x01(\tR\asubject\x12\x14\n" +
+	"\x05state\x18\x02 \x01(\tR\x05state\x12\x12\n" +
+	"\x04text\x18\x03 \x01(\tR\x04text\"(\n" +
 	"\x10ListLinesRequest\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\rR\x05limit\"\xbb\x01\n" +
 	"\x11ListLinesResponse\x12+\n" +
@@ -541,39 +730,43 @@ func file_tidegate_v1_load_proto_rawDescGZIP() []byte {
 	return file_tidegate_v1_load_proto_rawDescData
 }
 
-var file_tidegate_v1_load_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_tidegate_v1_load_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_tidegate_v1_load_proto_goTypes = []any{
 	(*GetLoadRequest)(nil),        // 0: tidegate.v1.GetLoadRequest
 	(*GetLoadResponse)(nil),       // 1: tidegate.v1.GetLoadResponse
-	(*ListLinesRequest)(nil),      // 2: tidegate.v1.ListLinesRequest
-	(*ListLinesResponse)(nil),     // 3: tidegate.v1.ListLinesResponse
-	(*LineLoad)(nil),              // 4: tidegate.v1.LineLoad
-	(*durationpb.Duration)(nil),   // 5: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 6: google.protobuf.Timestamp
-	(*GetTrafficResponse)(nil),    // 7: tidegate.v1.GetTrafficResponse
-	(*Breakdown)(nil),             // 8: tidegate.v1.Breakdown
-	(*ReadInfo)(nil),              // 9: tidegate.v1.ReadInfo
-	(*Line)(nil),                  // 10: tidegate.v1.Line
+	(*Diagnosis)(nil),             // 2: tidegate.v1.Diagnosis
+	(*Finding)(nil),               // 3: tidegate.v1.Finding
+	(*ListLinesRequest)(nil),      // 4: tidegate.v1.ListLinesRequest
+	(*ListLinesResponse)(nil),     // 5: tidegate.v1.ListLinesResponse
+	(*LineLoad)(nil),              // 6: tidegate.v1.LineLoad
+	(*durationpb.Duration)(nil),   // 7: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 8: google.protobuf.Timestamp
+	(*GetTrafficResponse)(nil),    // 9: tidegate.v1.GetTrafficResponse
+	(*Breakdown)(nil),             // 10: tidegate.v1.Breakdown
+	(*ReadInfo)(nil),              // 11: tidegate.v1.ReadInfo
+	(*Line)(nil),                  // 12: tidegate.v1.Line
 }
 var file_tidegate_v1_load_proto_depIdxs = []int32{
-	5,  // 0: tidegate.v1.GetLoadRequest.last:type_name -> google.protobuf.Duration
-	6,  // 1: tidegate.v1.GetLoadResponse.sampled:type_name -> google.protobuf.Timestamp
-	7,  // 2: tidegate.v1.GetLoadResponse.traffic:type_name -> tidegate.v1.GetTrafficResponse
-	8,  // 3: tidegate.v1.GetLoadResponse.composition:type_name -> tidegate.v1.Breakdown
-	9,  // 4: tidegate.v1.GetLoadResponse.read:type_name -> tidegate.v1.ReadInfo
-	10, // 5: tidegate.v1.GetLoadResponse.line:type_name -> tidegate.v1.Line
-	4,  // 6: tidegate.v1.ListLinesResponse.lines:type_name -> tidegate.v1.LineLoad
-	6,  // 7: tidegate.v1.ListLinesResponse.sampled:type_name -> google.protobuf.Timestamp
-	9,  // 8: tidegate.v1.ListLinesResponse.read:type_name -> tidegate.v1.ReadInfo
-	0,  // 9: tidegate.v1.LoadService.GetLoad:input_type -> tidegate.v1.GetLoadRequest
-	2,  // 10: tidegate.v1.LoadService.ListLines:input_type -> tidegate.v1.ListLinesRequest
-	1,  // 11: tidegate.v1.LoadService.GetLoad:output_type -> tidegate.v1.GetLoadResponse
-	3,  // 12: tidegate.v1.LoadService.ListLines:output_type -> tidegate.v1.ListLinesResponse
-	11, // [11:13] is the sub-list for method output_type
-	9,  // [9:11] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	7,  // 0: tidegate.v1.GetLoadRequest.last:type_name -> google.protobuf.Duration
+	8,  // 1: tidegate.v1.GetLoadResponse.sampled:type_name -> google.protobuf.Timestamp
+	9,  // 2: tidegate.v1.GetLoadResponse.traffic:type_name -> tidegate.v1.GetTrafficResponse
+	10, // 3: tidegate.v1.GetLoadResponse.composition:type_name -> tidegate.v1.Breakdown
+	11, // 4: tidegate.v1.GetLoadResponse.read:type_name -> tidegate.v1.ReadInfo
+	12, // 5: tidegate.v1.GetLoadResponse.line:type_name -> tidegate.v1.Line
+	2,  // 6: tidegate.v1.GetLoadResponse.diagnosis:type_name -> tidegate.v1.Diagnosis
+	3,  // 7: tidegate.v1.Diagnosis.findings:type_name -> tidegate.v1.Finding
+	6,  // 8: tidegate.v1.ListLinesResponse.lines:type_name -> tidegate.v1.LineLoad
+	8,  // 9: tidegate.v1.ListLinesResponse.sampled:type_name -> google.protobuf.Timestamp
+	11, // 10: tidegate.v1.ListLinesResponse.read:type_name -> tidegate.v1.ReadInfo
+	0,  // 11: tidegate.v1.LoadService.GetLoad:input_type -> tidegate.v1.GetLoadRequest
+	4,  // 12: tidegate.v1.LoadService.ListLines:input_type -> tidegate.v1.ListLinesRequest
+	1,  // 13: tidegate.v1.LoadService.GetLoad:output_type -> tidegate.v1.GetLoadResponse
+	5,  // 14: tidegate.v1.LoadService.ListLines:output_type -> tidegate.v1.ListLinesResponse
+	13, // [13:15] is the sub-list for method output_type
+	11, // [11:13] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_load_proto_init() }
@@ -585,14 +778,14 @@ func file_tidegate_v1_load_proto_init() {
 	file_tidegate_v1_mitigation_proto_init()
 	file_tidegate_v1_traffic_proto_init()
 	file_tidegate_v1_load_proto_msgTypes[1].OneofWrappers = []any{}
-	file_tidegate_v1_load_proto_msgTypes[4].OneofWrappers = []any{}
+	file_tidegate_v1_load_proto_msgTypes[6].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidegate_v1_load_proto_rawDesc), len(file_tidegate_v1_load_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   5,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1073,8 +1073,10 @@ type Attack struct {
 	ProviderRequest string `protobuf:"bytes,321,opt,name=provider_request,json=providerRequest,proto3" json:"provider_request,omitempty"`
 	// The status for operators: "needs_you", "protected", "checking", "watching" or "over". Older
 	// nodes leave it empty.
-	Status        string      `protobuf:"bytes,100,opt,name=status,proto3" json:"status,omitempty"`
-	Assessment    *Assessment `protobuf:"bytes,101,opt,name=assessment,proto3" json:"assessment,omitempty"`
+	Status     string      `protobuf:"bytes,100,opt,name=status,proto3" json:"status,omitempty"`
+	Assessment *Assessment `protobuf:"bytes,101,opt,name=assessment,proto3" json:"assessment,omitempty"`
+	// The mark of the attack's incident, if an operator has marked that as not an attack.
+	Mark          *IncidentMark `protobuf:"bytes,130,opt,name=mark,proto3" json:"mark,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1427,6 +1429,13 @@ func (x *Attack) GetStatus() string {
 func (x *Attack) GetAssessment() *Assessment {
 	if x != nil {
 		return x.Assessment
+	}
+	return nil
+}
+
+func (x *Attack) GetMark() *IncidentMark {
+	if x != nil {
+		return x.Mark
 	}
 	return nil
 }
@@ -4140,7 +4149,7 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\x18_dropped_bits_per_secondB\x1d\n" +
 	"\x1b_legitimate_bits_per_secondB\x18\n" +
 	"\x16_legitimate_lost_shareB\x15\n" +
-	"\x13_service_lost_share\"\x94\x0e\n" +
+	"\x13_service_lost_share\"\xc4\x0e\n" +
 	"\x06Attack\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x1b\n" +
 	"\tattack_id\x18\x02 \x01(\tR\battackId\x12\x1a\n" +
@@ -4197,7 +4206,8 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\x06status\x18d \x01(\tR\x06status\x127\n" +
 	"\n" +
 	"assessment\x18e \x01(\v2\x17.tidegate.v1.AssessmentR\n" +
-	"assessmentB\x1a\n" +
+	"assessment\x12.\n" +
+	"\x04mark\x18\x82\x01 \x01(\v2\x19.tidegate.v1.IncidentMarkR\x04markB\x1a\n" +
 	"\x18_through_bits_per_secondB\x0f\n" +
 	"\r_passed_share\"\xa3\x02\n" +
 	"\n" +
@@ -4576,91 +4586,92 @@ var file_tidegate_v1_traffic_proto_depIdxs = []int32{
 	39, // 19: tidegate.v1.Attack.prepared:type_name -> tidegate.v1.StartRequest
 	11, // 20: tidegate.v1.Attack.signature_effect:type_name -> tidegate.v1.SignatureEffect
 	9,  // 21: tidegate.v1.Attack.assessment:type_name -> tidegate.v1.Assessment
-	37, // 22: tidegate.v1.Assessment.line:type_name -> tidegate.v1.Line
-	13, // 23: tidegate.v1.Series.chart:type_name -> tidegate.v1.GetTrafficResponse
-	40, // 24: tidegate.v1.GetTrafficRequest.last:type_name -> google.protobuf.Duration
-	35, // 25: tidegate.v1.GetTrafficResponse.start:type_name -> google.protobuf.Timestamp
-	40, // 26: tidegate.v1.GetTrafficResponse.step:type_name -> google.protobuf.Duration
-	15, // 27: tidegate.v1.GetTrafficResponse.points:type_name -> tidegate.v1.TrafficPoint
-	7,  // 28: tidegate.v1.GetTrafficResponse.effect:type_name -> tidegate.v1.Effect
-	14, // 29: tidegate.v1.GetTrafficResponse.summary:type_name -> tidegate.v1.TrafficSummary
-	35, // 30: tidegate.v1.TrafficSummary.peak_at:type_name -> google.protobuf.Timestamp
-	40, // 31: tidegate.v1.TrafficSummary.leaked:type_name -> google.protobuf.Duration
-	40, // 32: tidegate.v1.TrafficSummary.harmed:type_name -> google.protobuf.Duration
-	35, // 33: tidegate.v1.GetAttackRequest.at:type_name -> google.protobuf.Timestamp
-	18, // 34: tidegate.v1.GetAttackResponse.summary:type_name -> tidegate.v1.AttackSummary
-	35, // 35: tidegate.v1.GetAttackResponse.earlier:type_name -> google.protobuf.Timestamp
-	36, // 36: tidegate.v1.GetAttackResponse.read:type_name -> tidegate.v1.ReadInfo
-	19, // 37: tidegate.v1.GetAttackResponse.incident:type_name -> tidegate.v1.Incident
-	8,  // 38: tidegate.v1.AttackSummary.attack:type_name -> tidegate.v1.Attack
-	35, // 39: tidegate.v1.AttackSummary.ended:type_name -> google.protobuf.Timestamp
-	13, // 40: tidegate.v1.AttackSummary.traffic:type_name -> tidegate.v1.GetTrafficResponse
-	32, // 41: tidegate.v1.AttackSummary.actions:type_name -> tidegate.v1.AttackAction
-	35, // 42: tidegate.v1.AttackSummary.sampled:type_name -> google.protobuf.Timestamp
-	33, // 43: tidegate.v1.AttackSummary.composition:type_name -> tidegate.v1.Breakdown
-	41, // 44: tidegate.v1.AttackSummary.services:type_name -> tidegate.v1.Delivery
-	1,  // 45: tidegate.v1.Incident.kind:type_name -> tidegate.v1.IncidentKind
-	35, // 46: tidegate.v1.Incident.began:type_name -> google.protobuf.Timestamp
-	35, // 47: tidegate.v1.Incident.ended:type_name -> google.protobuf.Timestamp
-	0,  // 48: tidegate.v1.Incident.state:type_name -> tidegate.v1.AttackState
-	2,  // 49: tidegate.v1.Incident.need:type_name -> tidegate.v1.IncidentNeed
-	35, // 50: tidegate.v1.Incident.mitigated:type_name -> google.protobuf.Timestamp
-	23, // 51: tidegate.v1.Incident.harm:type_name -> tidegate.v1.Harm
-	22, // 52: tidegate.v1.Incident.mark:type_name -> tidegate.v1.IncidentMark
-	40, // 53: tidegate.v1.Incident.followed:type_name -> google.protobuf.Duration
-	9,  // 54: tidegate.v1.Incident.assessment:type_name -> tidegate.v1.Assessment
-	35, // 55: tidegate.v1.Incident.quiet_since:type_name -> google.protobuf.Timestamp
-	2,  // 56: tidegate.v1.Incident.paged_for:type_name -> tidegate.v1.IncidentNeed
-	40, // 57: tidegate.v1.Incident.harmed_for:type_name -> google.protobuf.Duration
-	40, // 58: tidegate.v1.Incident.unknown_for:type_name -> google.protobuf.Duration
-	35, // 59: tidegate.v1.Incident.back:type_name -> google.protobuf.Timestamp
-	35, // 60: tidegate.v1.Incident.undelivered_until:type_name -> google.protobuf.Timestamp
-	35, // 61: tidegate.v1.Incident.first_reported:type_name -> google.protobuf.Timestamp
-	42, // 62: tidegate.v1.Incident.circuit:type_name -> tidegate.v1.CongestedCircuit
-	43, // 63: tidegate.v1.Incident.page_hold:type_name -> tidegate.v1.PageHold
-	20, // 64: tidegate.v1.Incident.harm_periods:type_name -> tidegate.v1.HarmPeriod
-	21, // 65: tidegate.v1.Incident.timeline:type_name -> tidegate.v1.IncidentEvent
-	13, // 66: tidegate.v1.Incident.traffic:type_name -> tidegate.v1.GetTrafficResponse
-	18, // 67: tidegate.v1.Incident.attacks:type_name -> tidegate.v1.AttackSummary
-	24, // 68: tidegate.v1.Incident.sources:type_name -> tidegate.v1.SampledSources
-	10, // 69: tidegate.v1.Incident.series:type_name -> tidegate.v1.Series
-	35, // 70: tidegate.v1.HarmPeriod.from:type_name -> google.protobuf.Timestamp
-	35, // 71: tidegate.v1.HarmPeriod.until:type_name -> google.protobuf.Timestamp
-	40, // 72: tidegate.v1.HarmPeriod.harmed_for:type_name -> google.protobuf.Duration
-	40, // 73: tidegate.v1.HarmPeriod.unknown_for:type_name -> google.protobuf.Duration
-	35, // 74: tidegate.v1.IncidentEvent.at:type_name -> google.protobuf.Timestamp
-	35, // 75: tidegate.v1.IncidentMark.at:type_name -> google.protobuf.Timestamp
-	3,  // 76: tidegate.v1.Harm.cause:type_name -> tidegate.v1.HarmCause
-	35, // 77: tidegate.v1.Harm.since:type_name -> google.protobuf.Timestamp
-	25, // 78: tidegate.v1.SampledSources.sources:type_name -> tidegate.v1.SampledSource
-	35, // 79: tidegate.v1.SampledSource.first_seen:type_name -> google.protobuf.Timestamp
-	35, // 80: tidegate.v1.SampledSource.last_seen:type_name -> google.protobuf.Timestamp
-	35, // 81: tidegate.v1.ListIncidentsRequest.since:type_name -> google.protobuf.Timestamp
-	35, // 82: tidegate.v1.ListIncidentsRequest.until:type_name -> google.protobuf.Timestamp
-	19, // 83: tidegate.v1.ListIncidentsResponse.incidents:type_name -> tidegate.v1.Incident
-	36, // 84: tidegate.v1.ListIncidentsResponse.read:type_name -> tidegate.v1.ReadInfo
-	19, // 85: tidegate.v1.GetIncidentResponse.incident:type_name -> tidegate.v1.Incident
-	36, // 86: tidegate.v1.GetIncidentResponse.read:type_name -> tidegate.v1.ReadInfo
-	19, // 87: tidegate.v1.MarkIncidentResponse.incident:type_name -> tidegate.v1.Incident
-	35, // 88: tidegate.v1.AttackAction.at:type_name -> google.protobuf.Timestamp
-	34, // 89: tidegate.v1.Breakdown.parts:type_name -> tidegate.v1.TrafficPart
-	4,  // 90: tidegate.v1.TrafficService.ListAttacks:input_type -> tidegate.v1.ListAttacksRequest
-	16, // 91: tidegate.v1.TrafficService.GetAttack:input_type -> tidegate.v1.GetAttackRequest
-	12, // 92: tidegate.v1.TrafficService.GetTraffic:input_type -> tidegate.v1.GetTrafficRequest
-	26, // 93: tidegate.v1.IncidentService.ListIncidents:input_type -> tidegate.v1.ListIncidentsRequest
-	28, // 94: tidegate.v1.IncidentService.GetIncident:input_type -> tidegate.v1.GetIncidentRequest
-	30, // 95: tidegate.v1.IncidentService.MarkIncident:input_type -> tidegate.v1.MarkIncidentRequest
-	5,  // 96: tidegate.v1.TrafficService.ListAttacks:output_type -> tidegate.v1.ListAttacksResponse
-	17, // 97: tidegate.v1.TrafficService.GetAttack:output_type -> tidegate.v1.GetAttackResponse
-	13, // 98: tidegate.v1.TrafficService.GetTraffic:output_type -> tidegate.v1.GetTrafficResponse
-	27, // 99: tidegate.v1.IncidentService.ListIncidents:output_type -> tidegate.v1.ListIncidentsResponse
-	29, // 100: tidegate.v1.IncidentService.GetIncident:output_type -> tidegate.v1.GetIncidentResponse
-	31, // 101: tidegate.v1.IncidentService.MarkIncident:output_type -> tidegate.v1.MarkIncidentResponse
-	96, // [96:102] is the sub-list for method output_type
-	90, // [90:96] is the sub-list for method input_type
-	90, // [90:90] is the sub-list for extension type_name
-	90, // [90:90] is the sub-list for extension extendee
-	0,  // [0:90] is the sub-list for field type_name
+	22, // 22: tidegate.v1.Attack.mark:type_name -> tidegate.v1.IncidentMark
+	37, // 23: tidegate.v1.Assessment.line:type_name -> tidegate.v1.Line
+	13, // 24: tidegate.v1.Series.chart:type_name -> tidegate.v1.GetTrafficResponse
+	40, // 25: tidegate.v1.GetTrafficRequest.last:type_name -> google.protobuf.Duration
+	35, // 26: tidegate.v1.GetTrafficResponse.start:type_name -> google.protobuf.Timestamp
+	40, // 27: tidegate.v1.GetTrafficResponse.step:type_name -> google.protobuf.Duration
+	15, // 28: tidegate.v1.GetTrafficResponse.points:type_name -> tidegate.v1.TrafficPoint
+	7,  // 29: tidegate.v1.GetTrafficResponse.effect:type_name -> tidegate.v1.Effect
+	14, // 30: tidegate.v1.GetTrafficResponse.summary:type_name -> tidegate.v1.TrafficSummary
+	35, // 31: tidegate.v1.TrafficSummary.peak_at:type_name -> google.protobuf.Timestamp
+	40, // 32: tidegate.v1.TrafficSummary.leaked:type_name -> google.protobuf.Duration
+	40, // 33: tidegate.v1.TrafficSummary.harmed:type_name -> google.protobuf.Duration
+	35, // 34: tidegate.v1.GetAttackRequest.at:type_name -> google.protobuf.Timestamp
+	18, // 35: tidegate.v1.GetAttackResponse.summary:type_name -> tidegate.v1.AttackSummary
+	35, // 36: tidegate.v1.GetAttackResponse.earlier:type_name -> google.protobuf.Timestamp
+	36, // 37: tidegate.v1.GetAttackResponse.read:type_name -> tidegate.v1.ReadInfo
+	19, // 38: tidegate.v1.GetAttackResponse.incident:type_name -> tidegate.v1.Incident
+	8,  // 39: tidegate.v1.AttackSummary.attack:type_name -> tidegate.v1.Attack
+	35, // 40: tidegate.v1.AttackSummary.ended:type_name -> google.protobuf.Timestamp
+	13, // 41: tidegate.v1.AttackSummary.traffic:type_name -> tidegate.v1.GetTrafficResponse
+	32, // 42: tidegate.v1.AttackSummary.actions:type_name -> tidegate.v1.AttackAction
+	35, // 43: tidegate.v1.AttackSummary.sampled:type_name -> google.protobuf.Timestamp
+	33, // 44: tidegate.v1.AttackSummary.composition:type_name -> tidegate.v1.Breakdown
+	41, // 45: tidegate.v1.AttackSummary.services:type_name -> tidegate.v1.Delivery
+	1,  // 46: tidegate.v1.Incident.kind:type_name -> tidegate.v1.IncidentKind
+	35, // 47: tidegate.v1.Incident.began:type_name -> google.protobuf.Timestamp
+	35, // 48: tidegate.v1.Incident.ended:type_name -> google.protobuf.Timestamp
+	0,  // 49: tidegate.v1.Incident.state:type_name -> tidegate.v1.AttackState
+	2,  // 50: tidegate.v1.Incident.need:type_name -> tidegate.v1.IncidentNeed
+	35, // 51: tidegate.v1.Incident.mitigated:type_name -> google.protobuf.Timestamp
+	23, // 52: tidegate.v1.Incident.harm:type_name -> tidegate.v1.Harm
+	22, // 53: tidegate.v1.Incident.mark:type_name -> tidegate.v1.IncidentMark
+	40, // 54: tidegate.v1.Incident.followed:type_name -> google.protobuf.Duration
+	9,  // 55: tidegate.v1.Incident.assessment:type_name -> tidegate.v1.Assessment
+	35, // 56: tidegate.v1.Incident.quiet_since:type_name -> google.protobuf.Timestamp
+	2,  // 57: tidegate.v1.Incident.paged_for:type_name -> tidegate.v1.IncidentNeed
+	40, // 58: tidegate.v1.Incident.harmed_for:type_name -> google.protobuf.Duration
+	40, // 59: tidegate.v1.Incident.unknown_for:type_name -> google.protobuf.Duration
+	35, // 60: tidegate.v1.Incident.back:type_name -> google.protobuf.Timestamp
+	35, // 61: tidegate.v1.Incident.undelivered_until:type_name -> google.protobuf.Timestamp
+	35, // 62: tidegate.v1.Incident.first_reported:type_name -> google.protobuf.Timestamp
+	42, // 63: tidegate.v1.Incident.circuit:type_name -> tidegate.v1.CongestedCircuit
+	43, // 64: tidegate.v1.Incident.page_hold:type_name -> tidegate.v1.PageHold
+	20, // 65: tidegate.v1.Incident.harm_periods:type_name -> tidegate.v1.HarmPeriod
+	21, // 66: tidegate.v1.Incident.timeline:type_name -> tidegate.v1.IncidentEvent
+	13, // 67: tidegate.v1.Incident.traffic:type_name -> tidegate.v1.GetTrafficResponse
+	18, // 68: tidegate.v1.Incident.attacks:type_name -> tidegate.v1.AttackSummary
+	24, // 69: tidegate.v1.Incident.sources:type_name -> tidegate.v1.SampledSources
+	10, // 70: tidegate.v1.Incident.series:type_name -> tidegate.v1.Series
+	35, // 71: tidegate.v1.HarmPeriod.from:type_name -> google.protobuf.Timestamp
+	35, // 72: tidegate.v1.HarmPeriod.until:type_name -> google.protobuf.Timestamp
+	40, // 73: tidegate.v1.HarmPeriod.harmed_for:type_name -> google.protobuf.Duration
+	40, // 74: tidegate.v1.HarmPeriod.unknown_for:type_name -> google.protobuf.Duration
+	35, // 75: tidegate.v1.IncidentEvent.at:type_name -> google.protobuf.Timestamp
+	35, // 76: tidegate.v1.IncidentMark.at:type_name -> google.protobuf.Timestamp
+	3,  // 77: tidegate.v1.Harm.cause:type_name -> tidegate.v1.HarmCause
+	35, // 78: tidegate.v1.Harm.since:type_name -> google.protobuf.Timestamp
+	25, // 79: tidegate.v1.SampledSources.sources:type_name -> tidegate.v1.SampledSource
+	35, // 80: tidegate.v1.SampledSource.first_seen:type_name -> google.protobuf.Timestamp
+	35, // 81: tidegate.v1.SampledSource.last_seen:type_name -> google.protobuf.Timestamp
+	35, // 82: tidegate.v1.ListIncidentsRequest.since:type_name -> google.protobuf.Timestamp
+	35, // 83: tidegate.v1.ListIncidentsRequest.until:type_name -> google.protobuf.Timestamp
+	19, // 84: tidegate.v1.ListIncidentsResponse.incidents:type_name -> tidegate.v1.Incident
+	36, // 85: tidegate.v1.ListIncidentsResponse.read:type_name -> tidegate.v1.ReadInfo
+	19, // 86: tidegate.v1.GetIncidentResponse.incident:type_name -> tidegate.v1.Incident
+	36, // 87: tidegate.v1.GetIncidentResponse.read:type_name -> tidegate.v1.ReadInfo
+	19, // 88: tidegate.v1.MarkIncidentResponse.incident:type_name -> tidegate.v1.Incident
+	35, // 89: tidegate.v1.AttackAction.at:type_name -> google.protobuf.Timestamp
+	34, // 90: tidegate.v1.Breakdown.parts:type_name -> tidegate.v1.TrafficPart
+	4,  // 91: tidegate.v1.TrafficService.ListAttacks:input_type -> tidegate.v1.ListAttacksRequest
+	16, // 92: tidegate.v1.TrafficService.GetAttack:input_type -> tidegate.v1.GetAttackRequest
+	12, // 93: tidegate.v1.TrafficService.GetTraffic:input_type -> tidegate.v1.GetTrafficRequest
+	26, // 94: tidegate.v1.IncidentService.ListIncidents:input_type -> tidegate.v1.ListIncidentsRequest
+	28, // 95: tidegate.v1.IncidentService.GetIncident:input_type -> tidegate.v1.GetIncidentRequest
+	30, // 96: tidegate.v1.IncidentService.MarkIncident:input_type -> tidegate.v1.MarkIncidentRequest
+	5,  // 97: tidegate.v1.TrafficService.ListAttacks:output_type -> tidegate.v1.ListAttacksResponse
+	17, // 98: tidegate.v1.TrafficService.GetAttack:output_type -> tidegate.v1.GetAttackResponse
+	13, // 99: tidegate.v1.TrafficService.GetTraffic:output_type -> tidegate.v1.GetTrafficResponse
+	27, // 100: tidegate.v1.IncidentService.ListIncidents:output_type -> tidegate.v1.ListIncidentsResponse
+	29, // 101: tidegate.v1.IncidentService.GetIncident:output_type -> tidegate.v1.GetIncidentResponse
+	31, // 102: tidegate.v1.IncidentService.MarkIncident:output_type -> tidegate.v1.MarkIncidentResponse
+	97, // [97:103] is the sub-list for method output_type
+	91, // [91:97] is the sub-list for method input_type
+	91, // [91:91] is the sub-list for extension type_name
+	91, // [91:91] is the sub-list for extension extendee
+	0,  // [0:91] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_traffic_proto_init() }
