@@ -234,7 +234,7 @@ type Deps struct {
 	// Links creates sign-in links for this node's web UI. It is nil if the node serves no web UI.
 	Links Links
 	// Letters renders the emails that inform customers about traffic from their link addresses. It
-	// is nil if this node sends no mail.
+	// is nil if this node does not send these emails.
 	Letters *mail.Texts
 	// TestAlert sends a test alert to this node's alert receivers. It is nil if the node has none.
 	TestAlert func(ctx context.Context, severity, by string) []*pb.AlertDelivery

@@ -206,16 +206,15 @@ func TestRESTEnforcesSameRolesAsGRPC(t *testing.T) {
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Fatalf("RPCs and paths in rest.yaml (-want +got):\n%s", diff)
 	}
-	// Character i of an entry in rolesByMethod is a dot if role i is denied. The requests are
-	// empty, so any status other than 401 and 403 counts as allowed.
-	for i, role := range auth.AllRoles() {
+	// The requests are empty, so any status other than 401 and 403 counts as allowed.
+	for _, role := range auth.AllRoles() {
 		client := l.httpClient(role, callerName(role))
 		for _, method := range want {
 			t.Run(string(role)+method, func(t *testing.T) {
 				r := routes[method]
 				path := strings.NewReplacer("{id}", "M99", "{name}", "nobody", "{ref.kind}", "Customer", "{ref.name}", "nobody").Replace(r.path)
 				code, text := doEmptyRequest(t, client, r.method, url+path, streams[method])
-				if allowed := rolesByMethod[method][i] != '.'; (code != http.StatusForbidden && code != http.StatusUnauthorized) != allowed {
+				if allowed := isListed(method, role); (code != http.StatusForbidden && code != http.StatusUnauthorized) != allowed {
 					t.Errorf("%s: %s %s = %d (%s), want allowed = %v", role, r.method, path, code, text, allowed)
 				}
 				if code == http.StatusForbidden && !strings.Contains(text, string(role)+"/"+callerName(role)+" may not call "+strings.TrimSuffix(method, "Parts")) {

@@ -47,7 +47,7 @@ var rolesByMethod = map[string]string{
 	"/tidegate.v1.ApprovalService/ListApprovals":                     ".aov.p..",
 	"/tidegate.v1.ApprovalService/GetApproval":                       ".aov.p..",
 	"/tidegate.v1.ApprovalService/Approve":                           ".a...p..",
-	"/tidegate.v1.ApprovalService/Reject":                            ".a...p..",
+	"/tidegate.v1.ApprovalService/Reject":                            ".ao..p..",
 	"/tidegate.v1.ApprovalService/BreakGlass":                        ".ao.....",
 	"/tidegate.v1.InventoryService/Plan":                             ".aov.p..",
 	"/tidegate.v1.InventoryService/Apply":                            ".a......",
@@ -123,6 +123,15 @@ var rolesByMethod = map[string]string{
 	"/tidegate.v1.ClusterService/Backup":                             ".a......",
 }
 
+// isListed reports whether rolesByMethod lets a role call a method. The combined role has no column,
+// because it must have exactly the rights of its two parts.
+func isListed(method string, role auth.Role) bool {
+	if role == auth.OperatorApprover {
+		return isListed(method, auth.Operator) || isListed(method, auth.Approver)
+	}
+	return rolesByMethod[method][slices.Index(auth.AllRoles(), role)] != '.'
+}
+
 // TestEveryRPCEnforcesItsRoles calls every RPC of the running server as every role, and compares
 // the outcome with rolesByMethod. It also fails if a registered RPC has no entry in that table, or
 // an entry has no RPC.
@@ -150,14 +159,14 @@ func TestEveryRPCEnforcesItsRoles(t *testing.T) {
 	if diff := cmp.Diff(rows, names); diff != "" {
 		t.Fatalf("RPCs (-rolesByMethod +server):\n%s", diff)
 	}
-	for i, role := range auth.AllRoles() {
+	for _, role := range auth.AllRoles() {
 		name := callerName(role)
 		conn := l.dial("n1", role, name)
 		for _, method := range names {
 			t.Run(string(role)+method, func(t *testing.T) {
 				// A dot denies the role. The request is empty, so an allowed call may fail with any
 				// code other than PermissionDenied and Unauthenticated.
-				want := rolesByMethod[method][i] != '.'
+				want := isListed(method, role)
 				err := callEmpty(t, conn, method, found[method])
 				code := status.Code(err)
 				if got := code != codes.PermissionDenied && code != codes.Unauthenticated; got != want {
@@ -206,21 +215,12 @@ func callEmpty(t *testing.T, conn *grpc.ClientConn, method string, m grpc.Method
 // server, so that a changed entry fails under its method's name.
 func TestAuthTableMatchesExpectedRoles(t *testing.T) {
 	table := auth.Table()
-	for method, want := range rolesByMethod {
+	for method := range rolesByMethod {
 		t.Run(method, func(t *testing.T) {
-			// Build the method's entry in the notation of rolesByMethod: the role's letter if it is
-			// allowed, and otherwise a dot.
-			var got strings.Builder
-			for i, role := range auth.AllRoles() {
-				if table.Allows(method, role) {
-					got.WriteByte("maovdpcr"[i])
-				} else {
-					got.WriteByte('.')
+			for _, role := range auth.AllRoles() {
+				if got, want := table.Allows(method, role), isListed(method, role); got != want {
+					t.Errorf("auth.Table() allows role %s = %t, want %t", role, got, want)
 				}
-			}
-			// The table does not distinguish filtered (f) from unfiltered (c) customer access.
-			if want = strings.ReplaceAll(want, "f", "c"); got.String() != want {
-				t.Errorf("auth.Table() allows %q, want %q", got.String(), want)
 			}
 		})
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/tidegate/tidegate/api/apierror"
+	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/display"
@@ -108,8 +109,21 @@ func (s *approvalService) GetApproval(ctx context.Context, req *pb.GetApprovalRe
 				out.Impact = s.estimateImpact(ctx, st, mitigationOfDecision(st, d))
 			}
 		}
+		if a := out.GetApproval(); a != nil {
+			caller, _ := auth.CallerFrom(ctx)
+			requester := record.Principal(a.GetBy())
+			mayCancel := auth.Table().Allows(pb.ApprovalService_Reject_FullMethodName, caller.Role) && decide.IsRequester(st, requester, caller.Principal())
+			out.Own = decide.MayBeSamePerson(st, requester, caller.Principal())
+			out.MayReject = mayCancel || callerIsApprover(ctx)
+		}
 		return out, nil
 	})
+}
+
+// callerIsApprover reports whether the caller's role may decide on the requests of others.
+func callerIsApprover(ctx context.Context) bool {
+	caller, _ := auth.CallerFrom(ctx)
+	return auth.Table().Allows(pb.ApprovalService_Approve_FullMethodName, caller.Role)
 }
 
 // submitDecision submits an approval, a rejection or a break-glass override for the approval with
@@ -171,11 +185,11 @@ func (s *approvalService) Approve(ctx context.Context, req *pb.ApproveRequest) (
 	})
 }
 
-// Reject rejects a request that awaits approval.
+// Reject rejects a request that awaits approval. An operator may reject only their own.
 func (s *approvalService) Reject(ctx context.Context, req *pb.RejectRequest) (*pb.RejectResponse, error) {
 	return runOrForward(ctx, s.Server, pb.ApprovalService_Reject_FullMethodName, req, func(ctx context.Context) (*pb.RejectResponse, error) {
 		out, err := s.submitDecision(ctx, req, func(m record.MitigationID, o record.ApprovalID) decide.Request {
-			return &decide.RejectRequest{Mitigation: m, Order: o}
+			return &decide.RejectRequest{Mitigation: m, Order: o, OwnOnly: !callerIsApprover(ctx)}
 		}, req.GetId())
 		if err != nil {
 			return nil, err

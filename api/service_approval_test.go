@@ -184,3 +184,49 @@ func TestApprovalSafeguardsRoundTrip(t *testing.T) {
 		t.Errorf("safeguards (-want +got):\n%s", diff)
 	}
 }
+
+// TestCombinedRoleApprovesOnlyOthersRequests checks, through a follower, that a person with both
+// roles can request and approve, but cannot approve their own request in any role.
+func TestCombinedRoleApprovesOnlyOthersRequests(t *testing.T) {
+	l, _, _ := newApprovalLab(t)
+	if _, err := pb.NewMitigationServiceClient(l.dial("n2", auth.OperatorApprover, "alice")).Start(t.Context(), wideStartRequest("s", false)); err != nil {
+		t.Fatal(err)
+	}
+	for _, row := range []struct {
+		role auth.Role
+		name string
+		own  bool
+	}{{auth.OperatorApprover, "alice", true}, {auth.Approver, "Alice", true}, {auth.OperatorApprover, "bob", false}} {
+		c := pb.NewApprovalServiceClient(l.dial("n2", row.role, row.name))
+		if shown, err := c.GetApproval(t.Context(), &pb.GetApprovalRequest{Id: "M1"}); err != nil || shown.GetOwn() != row.own {
+			t.Errorf("GetApproval() by %s/%s: own = %t, %v; want %t", row.role, row.name, shown.GetOwn(), err, row.own)
+		}
+		_, err := c.Approve(t.Context(), &pb.ApproveRequest{RequestId: "y-" + row.name, Reason: "seen", Id: "M1"})
+		if refused := apierror.ErrorReason(err) == string(reason.SecondPerson); refused != row.own || !refused && err != nil {
+			t.Errorf("Approve() by %s/%s = %v, want a refusal only for the requester", row.role, row.name, err)
+		}
+	}
+}
+
+// TestOperatorCancelsOnlyOwnRequests checks that an operator can reject their own start or bulk
+// withdrawal, and that another operator cannot.
+func TestOperatorCancelsOnlyOwnRequests(t *testing.T) {
+	l, m, _ := newApprovalLab(t)
+	startMitigation(t, l.dial("n1", auth.Operator, "alice"), "203.0.113.20")
+	startMitigation(t, l.dial("n1", auth.Operator, "alice"), "203.0.113.30")
+	if _, err := m.WithdrawAll(t.Context(), &pb.WithdrawAllRequest{RequestId: "w", Reason: "wrong"}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := m.Start(t.Context(), wideStartRequest("s", false)); err != nil {
+		t.Fatal(err)
+	}
+	for _, id := range []string{"A1", "M3"} {
+		for _, row := range []struct{ name, refusal string }{{"olga", string(reason.NotYours)}, {"alice", ""}} {
+			c := pb.NewApprovalServiceClient(l.dial("n2", auth.Operator, row.name))
+			_, err := c.Reject(t.Context(), &pb.RejectRequest{RequestId: id + row.name, Reason: "not needed", Id: id})
+			if apierror.ErrorReason(err) != row.refusal || row.refusal == "" && err != nil {
+				t.Errorf("Reject(%s) by %s = %v, want the refusal %q", id, row.name, err, row.refusal)
+			}
+		}
+	}
+}

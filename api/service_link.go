@@ -325,12 +325,14 @@ func (s *linkService) NotifyLinks(ctx context.Context, req *pb.NotifyLinksReques
 		for _, l := range due {
 			out.Letters = append(out.Letters, &pb.LinkLetter{Customer: string(l.Customer.ID), Kind: l.Kind, To: l.To})
 		}
+		if s.deps.Letters == nil {
+			out.Problem = apierror.NoMailText
+		}
 		if req.GetPreview() {
 			return out, s.addEmailTexts(st, due, out.GetLetters())
 		}
-		if s.deps.Letters == nil {
-			return nil, apierror.WithReason(codes.FailedPrecondition, apierror.ReasonNoMail,
-				"customer mail is not configured on the leader: add a mail section without staff_only to every node's config file").Err()
+		if out.GetProblem() != "" {
+			return nil, apierror.WithReason(codes.FailedPrecondition, apierror.ReasonNoMail, out.GetProblem()).Err()
 		}
 		w, err := s.submitRequest(ctx, &convert.Violations{}, req, queue)
 		if err != nil {

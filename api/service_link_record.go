@@ -11,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/internal/monitor/linkusage"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/links"
 	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -38,7 +39,9 @@ func linkRecordProto(st *policy.State, l *record.Link) *pb.LinkRecord {
 		Prefix: l.Prefix.String(), Customer: string(l.Customer.ID), CustomerName: l.Customer.Name, Pe: l.Document.PE, Interface: l.Document.Interface, Block: l.Block,
 		Use: linkUseProto(l.Stage), Since: l.Since.String(), LastSent: f.Last.Day.String(), BitsPerSecond: float64(f.Last.Bytes) * 8 / (24 * time.Hour).Seconds(),
 		Agreed: l.Plan.Deadline.String(), CleanDays: uint32(f.CleanDays), Note: linkNote(st, l), Owner: l.Plan.Owner, Due: st.LinkBlock(l.Block).Due.String(),
-		RateBasis: f.Last.Basis,
+		RateBasis:      f.Last.Basis,
+		SinceOrEarlier: l.Stage != links.StageFiltered && st.Ledger().MayHaveBegunEarlier(l.Record, *f),
+		UnsentLetter:   unsentLetterStatus(st, l.Customer.ID),
 	}
 	if l.Record != nil {
 		out.Services = l.Record.Services
@@ -65,6 +68,26 @@ func linkRecordProto(st *policy.State, l *record.Link) *pb.LinkRecord {
 		out.LastLetter = timestamppb.New(letter.Day.Time())
 	}
 	return out
+}
+
+// unsentLetterStatus returns "queued" if an email to the customer is waiting to be sent, "failed" if
+// the emails of the latest day reached none of its addresses, and otherwise "".
+func unsentLetterStatus(st *policy.State, customer inventory.CustomerID) string {
+	var lastSent, lastFailed links.Day
+	for letter := range st.Letters(customer) {
+		switch {
+		case !letter.Queued.IsZero():
+			return "queued"
+		case letter.Failed != "":
+			lastFailed = letter.Day
+		default:
+			lastSent = letter.Day
+		}
+	}
+	if lastFailed > lastSent {
+		return "failed"
+	}
+	return ""
 }
 
 // linkNote returns a remark on a link's usage record, or "" if there is none. The remark explains,
@@ -155,14 +178,18 @@ func linkEvents(st *policy.State, l *record.Link) []*pb.LinkEvent {
 		out = append(out, &pb.LinkEvent{At: timestamppb.New(at), By: by, Text: text})
 	}
 	const flows = "flows"
+	earlier := ""
+	if st.Ledger().MayHaveBegunEarlier(l.Record, l.Finding) {
+		earlier = "this may have begun earlier"
+	}
 	switch f := &l.Finding; f.Stage {
 	case links.StageSending:
-		add(f.Since.Time(), flows, "the link is sending traffic", "")
+		add(f.Since.Time(), flows, "the link is sending traffic", earlier)
 	case links.StageClean:
 		if f.Last.Day != 0 {
 			add(f.Last.Day.Time(), flows, "the link last sent traffic", "")
 		}
-		add(f.Since.Time(), flows, "the link no longer sends traffic", "")
+		add(f.Since.Time(), flows, "the link no longer sends traffic", earlier)
 	default:
 	}
 	add(l.Plan.Set.At, l.Plan.Set.By, "the plan was recorded", l.Plan.Set.Why)

@@ -78,6 +78,11 @@ func TestDemoKeep(t *testing.T) {
 		t.Fatal(err)
 	}
 	home, _, _ := strings.Cut(kept[1], "/sign-in/")
+	// The attack on the clinic has a prepared rule.
+	b.run(chromedp.Navigate(home + "/incidents?customer=clinic-e"))
+	waitForPage("Clinic E")
+	b.run(chromedp.Click(chromedp.CSS(`main td a[href^="/incidents/"]`)), chromedp.WaitVisible(chromedp.CSS("#remedy")))
+	b.press("Start the prepared rule", chromedp.WaitVisible(chromedp.CSS("#outcome")))
 	b.run(chromedp.Navigate(home))
 	waitForPage("University A", "Laboratory C", "School B needs you", "access list", "Protected", "estimate", "kpps", "Incident: protected")
 	if os.Getenv("TIDEGATE_SHOTS") != "" {

@@ -119,7 +119,7 @@ func TestAlertsReachChatAndPagerDuty(t *testing.T) {
 	s.as("admin").mustRun("cluster", "test-alert")
 	s.as("detector").mustRun("signal", "end", "--attack", "a", "--seq", "2")
 	eventually(t, "the test alert and the resolution arrive", func(context.Context) error {
-		return errors.Join(o.checkReceived("slack", "Test alert"), o.checkReceived("slack", "Resolved: R&amp;D"), o.checkReceived("pagerduty", "event_action:resolve"))
+		return errors.Join(o.checkReceived("slack", ": Test alert", "!: cluster "), o.checkReceived("slack", "Resolved: R&amp;D"), o.checkReceived("pagerduty", "event_action:resolve"))
 	})
 	if pages := o.matching("pagerduty", "event_action:trigger"); len(pages) != 1 {
 		t.Errorf("PagerDuty was triggered by %q, want exactly one trigger", pages)

@@ -74,7 +74,7 @@ func TestObserveAndLiveModeChangeDuringAttacks(t *testing.T) {
 	w.hosts[leader].collector.Kill()
 	w.waitOutput(operator, "detector live --all --reason done", "3 of 3 live", "!tidegate:")
 	w.waitRules(campusHost, "sport 123")
-	w.waitPage("/go-live", "3 of 3 live")
+	w.waitPage("/go-live", "on for 3 of 3 customers")
 	// All customers return to observe mode, so a new attack on the school gets no rule.
 	w.b.fill("#reason", "false alarms")
 	w.b.press("Only observe all")

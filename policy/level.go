@@ -3,6 +3,8 @@ package policy
 import (
 	"fmt"
 	"reflect"
+
+	"github.com/tidegate/tidegate/policy/ident"
 )
 
 // Level is the cluster level: the version of the raft log format that all members understand.
@@ -54,7 +56,11 @@ const (
 // hashedFields). A change type or a value that is newer than LevelMin must declare it here, unless
 // it always comes with a tagged field.
 func LevelOf(c Change) Level {
-	switch c.(type) {
+	switch c := c.(type) {
+	case *PutToken:
+		if c.Token.Role == ident.OperatorApprover {
+			return Level9
+		}
 	case *PutLinks, *PutLinkPlan, *PutLinkBlock:
 		// These changes can be large, and all their fields have the same level.
 		return LevelRelease

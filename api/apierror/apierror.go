@@ -81,10 +81,7 @@ func Reasons() []reason.Info {
 		{Code: ReasonRateLimited, Meaning: "too many calls per second: try again after the stated delay"},
 		{Code: ReasonTooManyStreams, Meaning: "the caller has too many open streams"},
 		{Code: ReasonNoDesk, Meaning: "this node serves no web UI: use a node whose config file has a desk section"},
-		{
-			Code:    ReasonNoMail,
-			Meaning: "customer mail is not configured on the leader: add a mail section without staff_only to every node's config file",
-		},
+		{Code: ReasonNoMail, Meaning: NoMailText},
 		{Code: ReasonLockout, Meaning: "the certificate to revoke is in use by the caller or by a running node"},
 		{Code: ReasonNoProof, Meaning: "a sign-in link requires a certificate or token that is presented directly to the node"},
 		{Code: ReasonStreamed, Meaning: "streams do not support consistent reads: omit --consistent"},
@@ -317,3 +314,7 @@ const (
 	// different identity.
 	ReasonNotJoining = "not_joining"
 )
+
+// NoMailText is the message of an error with ReasonNoMail.
+const NoMailText = "the leader does not send emails about links: every node's config file needs a working mail section, " +
+	"with link_emails: true if it has staff_only"

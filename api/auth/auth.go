@@ -49,11 +49,13 @@ const (
 	Customer Role = "customer"
 	// Router reports how a router handled the rules that it received.
 	Router Role = "router"
+	// OperatorApprover has the rights of both Operator and Approver.
+	OperatorApprover Role = ident.OperatorApprover
 )
 
 // AllRoles returns the roles, in a fixed order.
 func AllRoles() []Role {
-	return []Role{Member, Admin, Operator, Viewer, Detector, Approver, Customer, Router}
+	return []Role{Member, Admin, Operator, Viewer, Detector, Approver, Customer, Router, OperatorApprover}
 }
 
 // Valid reports whether r is one of AllRoles.
@@ -61,7 +63,7 @@ func (r Role) Valid() bool { return slices.Contains(AllRoles(), r) }
 
 // IsPerson reports whether r is a role for human users, who can use the web UI.
 func (r Role) IsPerson() bool {
-	return slices.Contains([]Role{Admin, Operator, Viewer, Approver, Customer}, r)
+	return slices.Contains([]Role{Admin, Operator, Viewer, Approver, OperatorApprover, Customer}, r)
 }
 
 // Identity identifies a principal within one cluster.

@@ -45,7 +45,7 @@ func Table() Rights {
 		pb.ApprovalService_ListApprovals_FullMethodName: readers,
 		pb.ApprovalService_GetApproval_FullMethodName:   readers,
 		pb.ApprovalService_Approve_FullMethodName:       approvers,
-		pb.ApprovalService_Reject_FullMethodName:        approvers,
+		pb.ApprovalService_Reject_FullMethodName:        {Admin, Approver, Operator}, // An operator rejects only its own requests.
 		pb.ApprovalService_BreakGlass_FullMethodName:    operators,
 
 		// Documents define which addresses are protected and what policies may do without approval.
@@ -160,6 +160,9 @@ func Table() Rights {
 
 // Allows reports whether role may call the method.
 func (r Rights) Allows(fullMethod string, role Role) bool {
+	if role == OperatorApprover {
+		return r.Allows(fullMethod, Operator) || r.Allows(fullMethod, Approver)
+	}
 	return slices.Contains(r[fullMethod], role)
 }
 

@@ -18,7 +18,12 @@ import (
 func approvalsPage() *page {
 	return &page{
 		path: "/approvals", file: "approvals.tmpl", tab: "approvals", perUser: true, show: showApprovals,
-		actions: map[string]action{"/approvals/{id}/approve": handleApprove, "/approvals/{id}/reject": handleReject, "/approvals/{id}/break-glass": handleBreakGlass},
+		actions: map[string]action{
+			"/approvals/{id}/approve":     handleApprove,
+			"/approvals/{id}/reject":      rejectAction("rejected"),
+			"/approvals/{id}/cancel":      rejectAction("cancelled"),
+			"/approvals/{id}/break-glass": handleBreakGlass,
+		},
 	}
 }
 
@@ -51,9 +56,9 @@ type approvalPreview struct {
 	State string
 	// Possible is true if approving the request would take effect now.
 	Possible bool
-	Mine     bool // true if the user made the request
-	// Cancellable is the pending mitigation if the user requested it and may withdraw it, or nil.
-	Cancellable *pb.Mitigation
+	// Mine is true if the user counts as the requester, and so cannot approve the request.
+	Mine      bool
+	MayReject bool
 }
 
 func showApprovals(ctx context.Context, api *API, _ *pageRequest) (any, error) {
@@ -113,11 +118,8 @@ func previewApproval(ctx context.Context, api *API, a *pb.Approval) (*approvalPr
 	if err != nil {
 		return nil, err
 	}
-	one := &approvalPreview{Approval: g.GetApproval(), Verdict: g.GetVerdict(), Plan: g.GetPlan(), State: approvalStateToken(g), Mine: a.GetBy() == api.User.String()}
+	one := &approvalPreview{Approval: g.GetApproval(), Verdict: g.GetVerdict(), Plan: g.GetPlan(), State: approvalStateToken(g), Mine: g.GetOwn(), MayReject: g.GetMayReject()}
 	about := g.GetMitigation()
-	if one.Mine && about.GetPhase() == "pending" && api.May(pb.MitigationService_Withdraw_FullMethodName) {
-		one.Cancellable = about
-	}
 	var before, after []string
 	if about.GetPhase() != "pending" {
 		before = displayRules(about)
@@ -175,12 +177,16 @@ func handleApprove(ctx context.Context, api *API, f *form) (outcome, error) {
 	return confirm(decisionResultURL(r.GetMitigation()), "You approved the request for %s.", f.PathValue("id")), err
 }
 
-func handleReject(ctx context.Context, api *API, f *form) (outcome, error) {
-	if err := checkApprovalUnchanged(ctx, api, f); err != nil {
-		return outcome{}, err
+// rejectAction returns the action that rejects a request, and confirms that with the given verb.
+// The API treats the cancellation of one's own request as a rejection.
+func rejectAction(verb string) action {
+	return func(ctx context.Context, api *API, f *form) (outcome, error) {
+		if err := checkApprovalUnchanged(ctx, api, f); err != nil {
+			return outcome{}, err
+		}
+		r, err := api.Approvals.Reject(ctx, &pb.RejectRequest{RequestId: f.requestID(), Reason: f.reason(), Id: f.PathValue("id")})
+		return confirm(decisionResultURL(r.GetMitigation()), "You %s the request for %s.", verb, f.PathValue("id")), err
 	}
-	r, err := api.Approvals.Reject(ctx, &pb.RejectRequest{RequestId: f.requestID(), Reason: f.reason(), Id: f.PathValue("id")})
-	return confirm(decisionResultURL(r.GetMitigation()), "You rejected the request for %s.", f.PathValue("id")), err
 }
 
 func handleBreakGlass(ctx context.Context, api *API, f *form) (outcome, error) {

@@ -17,6 +17,9 @@ import (
 // so that the steps of the series are drawn as steps rather than slopes.
 const chartPoints = 480
 
+// maxLabels is the number of labels of rule changes that remain legible on a phone.
+const maxLabels = 4
+
 // Ranges returns the selectable time ranges. Each range ends at the end of the recorded data.
 func (v *incidentView) Ranges() []string { return []string{"5m", "15m", "1h", "6h", "all"} }
 
@@ -76,6 +79,8 @@ func (v *incidentView) Chart() incidentChart {
 		}
 	}
 	slices.SortStableFunc(s.Marks, func(x, y plot.Mark) int { return x.At.Compare(y.At) })
+	s.Marks = filter(s.Marks, func(m plot.Mark) bool { return !m.At.Before(from) })
+	mergeNearbyLabels(s.Marks, until.Sub(from)/maxLabels)
 	s.Alt = "Offered and delivered traffic, at most " + format.Rate(s.Top())
 
 	note := "Offered traffic is as detectors report it."
@@ -91,6 +96,22 @@ func (v *incidentView) Chart() incidentChart {
 		note += " No probes measured this line."
 	}
 	return incidentChart{s, note}
+}
+
+// mergeNearbyLabels replaces the labels of the sorted marks that follow a label within the given
+// time by a count in that label. The timeline below the chart lists all changes.
+func mergeNearbyLabels(marks []plot.Mark, within time.Duration) {
+	for i := 0; i < len(marks); {
+		first := &marks[i]
+		merged := 0
+		for i++; i < len(marks) && marks[i].At.Sub(first.At) < within; i++ {
+			marks[i].Text = ""
+			merged++
+		}
+		if merged > 0 {
+			first.Text += " +" + formatCount(merged)
+		}
+	}
 }
 
 // chartPeriod returns the part of the recorded period that the query selects.

@@ -197,13 +197,26 @@ func actionText(a *pb.Action) string {
 		return "blackhole"
 	case a.GetDivert():
 		return "divert to " + a.GetUpstream()
-	case strings.Contains(a.GetUpstream(), "/"): // The provider discards only a class of packets.
-		return "discard at " + strings.ReplaceAll(a.GetUpstream(), ",", " and ")
 	case a.GetUpstream() != "":
-		return "blackhole at " + strings.ReplaceAll(a.GetUpstream(), ",", " and ")
+		return upstreamActionText(a.GetUpstream())
 	default:
 		return "nothing"
 	}
+}
+
+// upstreamActionText describes what the providers in a comma-separated list do. One that is named
+// with a class of packets, such as "transit-a/ntp", discards only those. The others blackhole the
+// targets, and come first.
+func upstreamActionText(upstreams string) string {
+	names := strings.Split(upstreams, ",")
+	var parts []string
+	if all := filter(names, func(name string) bool { return !strings.Contains(name, "/") }); len(all) > 0 {
+		parts = append(parts, "blackhole at "+strings.Join(all, " and "))
+	}
+	if some := filter(names, func(name string) bool { return strings.Contains(name, "/") }); len(some) > 0 {
+		parts = append(parts, "discard at "+strings.Join(some, " and "))
+	}
+	return strings.Join(parts, ", and ")
 }
 
 // expectedEnd returns the time at which a mitigation is expected to end. That is the end of its

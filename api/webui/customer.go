@@ -28,7 +28,7 @@ const (
 type customerView struct {
 	C        *pb.Customer
 	Contacts []contact
-	Links    []*pb.Link
+	Links    []*pb.LinkRecord
 	LinksAll int
 	Alarm    alarm
 	Stale    bool          // true if the attack list is outdated
@@ -50,7 +50,10 @@ func showCustomer(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	c := d.GetDocument().GetCustomer()
 	id = c.GetId()
 	c.Name = cmp.Or(c.GetName(), id)
-	v := customerView{C: c, Contacts: contactsOf(c), LinksAll: len(c.GetLinks()), Links: firstN(maxShownLinks, c.GetLinks())}
+	v := customerView{C: c, Contacts: contactsOf(c), LinksAll: len(c.GetLinks())}
+	if v.Links, _, err = listLinks(ctx, api, &pb.ListLinksRequest{Customer: c.GetId()}, maxShownLinks); err != nil {
+		return nil, err
+	}
 	attacks, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Customer: id, Limit: pageSize, HideHarmless: true})
 	if err != nil {
 		return nil, err

@@ -128,7 +128,7 @@ func TestWritesAreConfirmedWithTheirOwnReason(t *testing.T) {
 		{operator, wide + "203.0.113.48/28", "/start", "M4 awaits approval"},
 		{approver, "/approvals", "/approvals/M4/reject", "You rejected the request for M4"},
 		{operator, wide + "203.0.113.64/28", "/start", "M5 awaits approval"},
-		{operator, "/approvals", "/attacks/M5/withdraw", "M5 is withdrawn"},
+		{operator, "/approvals", "/approvals/M5/cancel", "You cancelled the request for M5"},
 		{operator, wide + "203.0.113.80/28", "/start", "M6 awaits approval"},
 		{operator, "/approvals", "/approvals/M6/break-glass", "took effect without approval"},
 		{operator, "/routers", "/stop-policies", "Policies are frozen for 2 h"},

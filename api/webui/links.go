@@ -20,12 +20,8 @@ import (
 // addresses. It shows the number of such links, the block of link addresses with the next deadline,
 // and the customers to email.
 func linksPage() *page {
-	return &page{path: "/links", file: "links.tmpl", tab: "links", show: showLinks}
+	return &page{path: "/links", file: "links.tmpl", tab: "links", dependsOnQuery: true, show: showLinks}
 }
-
-// maxSenders is the maximum number of links that the links page lists as still sending from their
-// own addresses.
-const maxSenders = 20
 
 type linksView struct {
 	*pb.GetLinkSummaryResponse
@@ -39,11 +35,12 @@ type linksView struct {
 	Cut []*pb.LinkBlock
 	// First is the block in the field Open with the earliest due date, or nil if none has a date.
 	First   *pb.LinkBlock
-	Senders []*pb.LinkRecord
+	Senders []*pb.LinkRecord // the requested page of the links that still send
+	Pager   pager
 	May     bool // true if the user may email customers
 }
 
-func showLinks(ctx context.Context, api *API, _ *pageRequest) (any, error) {
+func showLinks(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	if !api.May(pb.LinkService_GetLinkSummary_FullMethodName) {
 		return nil, errNotFound
 	}
@@ -66,9 +63,26 @@ func showLinks(ctx context.Context, api *API, _ *pageRequest) (any, error) {
 			v.First = b
 		}
 	}
-	l, err := api.Links.ListLinks(ctx, &pb.ListLinksRequest{Uses: []pb.LinkUse{pb.LinkUse_LINK_USE_SENDING, pb.LinkUse_LINK_USE_AGREED}, PageSize: maxSenders})
-	v.Senders = l.GetLinks()
+	sending := &pb.ListLinksRequest{Uses: []pb.LinkUse{pb.LinkUse_LINK_USE_SENDING, pb.LinkUse_LINK_USE_AGREED}}
+	senders, more, err := listLinks(ctx, api, sending, r.pageNumber()*pageSize)
+	v.Senders = currentPageRows(r, senders, pageSize)
+	v.Pager = r.pager(more)
 	return v, err
+}
+
+// listLinks returns the first n links that req selects, and reports whether there are more. It
+// modifies req.
+func listLinks(ctx context.Context, api *API, req *pb.ListLinksRequest, n int) (links []*pb.LinkRecord, more bool, err error) {
+	for more = true; more && len(links) < n; more = req.GetPageToken() != "" {
+		req.PageSize = uint32(n - len(links))
+		r, err := api.Links.ListLinks(ctx, req)
+		if err != nil {
+			return nil, false, err
+		}
+		links = append(links, r.GetLinks()...)
+		req.PageToken = r.GetNextPageToken()
+	}
+	return links, more, nil
 }
 
 // linkPage returns the page of one link. It shows the link's daily traffic, the agreement with the
@@ -134,6 +148,7 @@ type linkEmailsView struct {
 	Customer, Block, Again string
 	Letters                []*pb.LinkLetter
 	Without                []string
+	Problem                string // why the emails cannot be sent, or empty
 	Once                   string
 	To                     string // recipients, as display text
 }
@@ -150,6 +165,7 @@ func showLinkEmails(ctx context.Context, api *API, r *pageRequest) (any, error) 
 	}
 	v.Letters = l.GetLetters()
 	v.Without = l.GetWithout()
+	v.Problem = l.GetProblem()
 	switch v.To = cmp.Or(v.Block, "all blocks"); {
 	case v.Customer != "":
 		v.To, err = fetchCustomerName(ctx, api, v.Customer)
@@ -188,6 +204,11 @@ func linkEmailsURL(parameter, name string) template.URL {
 func linkURL(prefix string) string {
 	address, _, _ := strings.Cut(prefix, "/")
 	return "/links/" + address
+}
+
+// linkStateText returns the one-word name of a link's measured state, such as "sending".
+func linkStateText(l *pb.LinkRecord) string {
+	return strings.ToLower(strings.TrimPrefix(l.GetUse().String(), "LINK_USE_"))
 }
 
 // relativeDayText describes a date such as "2027-01-31" relative to now, for example "tomorrow" or

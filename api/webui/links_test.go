@@ -1,6 +1,7 @@
 package webui
 
 import (
+	"fmt"
 	"math"
 	"net/http"
 	"net/netip"
@@ -61,6 +62,8 @@ func TestCustomerEmailIsPreviewedAndQueuedOnce(t *testing.T) {
 	if waiting != 1 {
 		t.Errorf("got %d queued emails, want 1", waiting)
 	}
+	s.checkPage("operator/olga", "/links", "queued", "not sent", "!none yet")
+	s.checkPage("operator/olga", "/customers/uni-a", "sending")
 	if _, body, _ := s.do("operator/olga", http.MethodGet, "/letters?customer=uni-a&again=yes", nil); !strings.Contains(body, "an email is already queued") {
 		t.Errorf("after sending: page lacks \"an email is already queued\":\n%s", body)
 	}
@@ -98,4 +101,23 @@ func TestDailyRateCurve(t *testing.T) {
 	if one := dailyRateCurve([]*pb.LinkDay{{Day: "2026-12-01", Bytes: 1}}); one.Arrives != nil {
 		t.Errorf("dailyRateCurve(one day) = %v, want nil", one.Arrives)
 	}
+}
+
+// TestLinksPageListsAllSenders checks that the senders are split into pages, and that a date at the
+// start of the evaluation is not given as the day on which a link began to send.
+func TestLinksPageListsAllSenders(t *testing.T) {
+	s := newSite(t)
+	customer := &pb.Customer{Id: "many", Official: []string{"198.18.0.0/24"}}
+	report := links.Report{Day: links.DayOf(time.Now()) - 1, Over: true}
+	for i := range pageSize + 1 {
+		prefix := fmt.Sprintf("198.51.100.%d/31", 2*i)
+		customer.Links = append(customer.Links, &pb.Link{Prefix: prefix})
+		report.Sending = append(report.Sending, links.Use{Prefix: netip.MustParsePrefix(prefix), Bytes: 1e9})
+	}
+	s.apply(&pb.Document{Document: &pb.Document_Customer{Customer: customer}})
+	if _, err := s.cluster.Node("n1").Write(t.Context(), controller.Command{By: "member/n1", Reason: "flows", Request: &decide.ReportLinksRequest{Report: report}}); err != nil {
+		t.Fatal(err)
+	}
+	s.checkPage("viewer/vera", "/links", "198.51.100.98/31", "!198.51.100.100/31", "Next page", report.Day.String()+" or earlier")
+	s.checkPage("viewer/vera", "/links?page=2", "!198.51.100.98/31", "198.51.100.100/31", "!Next page")
 }

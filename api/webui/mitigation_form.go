@@ -155,7 +155,7 @@ func (o mitigationForm) selectedAction() (*pb.Action, error) {
 	}
 	switch o.Do {
 	case "rate":
-		return &pb.Action{Rate: o.Rate}, missing(o.Rate, "a rate, such as "+defaultRate)
+		return &pb.Action{Rate: withBitsAsDefault(o.Rate)}, missing(o.Rate, "a rate, such as "+defaultRate)
 	case "discard":
 		return &pb.Action{Discard: true}, nil
 	case "rtbh":
@@ -315,4 +315,16 @@ func (o mitigationForm) submit(ctx context.Context, api *API, requestID string) 
 		return api.Mitigations.Change(ctx, req.GetChange())
 	}
 	return api.Mitigations.Start(ctx, req.GetStart())
+}
+
+// withBitsAsDefault adds the unit bps to a rate that has only a multiplier, such as 1,5G, which the
+// form for exceptions reads the same way. It returns any other text unchanged.
+func withBitsAsDefault(rate string) string {
+	if strings.TrimRight(rate, "kKMGT") == rate {
+		return rate
+	}
+	if _, _, err := spelling.Rate(rate+"bps", spelling.Anything); err != nil {
+		return rate
+	}
+	return rate + "bps"
 }

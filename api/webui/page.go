@@ -107,6 +107,8 @@ type frame struct {
 	Outages   []outage
 	// Detection is nil if there is no collector, or if the user may not read the cluster status.
 	Detection *pb.DetectionSummary
+	// OperatorContacts tells a customer how to reach the operator. It is nil for staff.
+	OperatorContacts []contact
 	// Stale holds the nodes whose routers may still enforce rules that have been withdrawn.
 	Stale  []*pb.Carrier
 	Drills bool // true if the Drills tab is shown
@@ -142,6 +144,7 @@ func (d *Desk) collectPageData(ctx context.Context, p *page, u signin.User, r *h
 			return nil, err
 		}
 		api.selfService = c.GetSelfService()
+		f.OperatorContacts = contactsOf(&pb.Customer{Contacts: d.cfg.Contacts})
 	}
 	f.Starts = api.May(pb.MitigationService_Start_FullMethodName)
 	pageReq := &pageRequest{Request: r, Now: now}

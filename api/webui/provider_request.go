@@ -3,6 +3,8 @@ package webui
 import (
 	"cmp"
 	"context"
+	"encoding/base64"
+	"html/template"
 
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -27,4 +29,10 @@ func showProviderRequest(ctx context.Context, api *API, r *pageRequest) (any, er
 // Formats returns the formats in which the request can be shown.
 func (providerRequestView) Formats() []string {
 	return []string{"text", "junos", "iosxr", "eos", "sros", "nftables"}
+}
+
+// DownloadURL returns a URL that contains the request, so that the saved file has exactly the text
+// that the page shows.
+func (v providerRequestView) DownloadURL() template.URL {
+	return template.URL("data:text/plain;charset=utf-8;base64," + base64.StdEncoding.EncodeToString([]byte(v.GetRequest())))
 }

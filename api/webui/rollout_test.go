@@ -50,7 +50,7 @@ func TestRolloutFormSetsMode(t *testing.T) {
 		}
 		for _, path := range []string{"/", "/routers", "/detection", rolloutPath} {
 			_, body, _ := s.do("operator/alice", http.MethodGet, path, nil)
-			if !strings.Contains(body, "<b>"+step.live+" of ") || strings.Contains(body, "Observe mode.") != (step.live == "0") {
+			if !strings.Contains(body, "is on for "+step.live+" of ") || strings.Contains(body, "Observe mode.") != (step.live == "0") {
 				t.Errorf("%s: GET %s: want %s live customers, and \"Observe mode.\" only for 0; body:\n%s", step.name, path, step.live, body)
 			}
 		}

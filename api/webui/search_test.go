@@ -118,3 +118,8 @@ func TestPoliciesPageListsPoliciesAndDetectors(t *testing.T) {
 	s.report("a", "203.0.113.9")
 	s.checkPage("viewer/vera", "/policies", "2 detectors", "fnm No current report 0.5 0 0", "flowmon Reporting", "SYN flood limit to 10Mbps", "kind: Policy")
 }
+
+// TestSearchIgnoresPort checks that an address with a port, as copied from a log, finds its owner.
+func TestSearchIgnoresPort(t *testing.T) {
+	newSite(t).checkPage("viewer/vera", "/customers?q=203.0.113.10:53", "203.0.113.10 belongs to")
+}

@@ -73,6 +73,8 @@ type startView struct {
 	Holders   string
 	Vectors   []attack.Vector
 	Providers []*pb.UpstreamStatus
+	// Offloads names the providers that take FlowSpec rules and whose circuits are full.
+	Offloads  []string
 	Scrubbers []*pb.ScrubberStatus
 	// Prepared is the attack whose prepared rule filled in the form, or nil.
 	Prepared *pb.Attack
@@ -102,6 +104,11 @@ func showStart(ctx context.Context, api *API, r *pageRequest) (any, error) {
 		return nil, err
 	}
 	v.Providers, err = listUpstreams(ctx, api)
+	for _, u := range v.Providers {
+		if u.GetFull() && len(u.GetFlowspec()) > 0 {
+			v.Offloads = append(v.Offloads, u.GetName())
+		}
+	}
 	v.Providers = slices.DeleteFunc(v.Providers, (*pb.UpstreamStatus).GetRefusesBlackholes)
 	if err != nil || o.Empty() {
 		return v, err

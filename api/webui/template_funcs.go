@@ -52,7 +52,7 @@ func templateFuncs() template.FuncMap {
 		"moment":     func(t *time.Time) time.Time { return *t },
 		"pending":    func(v *pb.Verdict) bool { return v.GetKind() == pb.VerdictKind_VERDICT_KIND_PENDING },
 		"lines":      func(l []string) string { return strings.Join(l, "\n") },
-		"due":        relativeDayText, "progress": progressBar, "lettersFor": linkEmailsURL, "linkAt": linkURL,
+		"due":        relativeDayText, "progress": progressBar, "lettersFor": linkEmailsURL, "linkAt": linkURL, "linkState": linkStateText,
 		"free":  func(n *pb.LinkCounts) string { return formatCount(n.GetClean() + n.GetFiltered()) },
 		"title": capitalize, "sentence": asSentence, "planned": describeApplyPlan, "asks": approvalSummary, "place": displayPrefix, "first": firstN[string],
 		"sampling": display.Sampling, "timeouts": display.Timeouts,

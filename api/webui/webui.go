@@ -58,6 +58,8 @@ type Config struct {
 	// BasePath is the path below which browsers reach the web UI, such as "/ddos", in its escaped
 	// form and without a final slash. It is empty if the web UI is at the root of its host.
 	BasePath string
+	// Contacts lists the phone numbers and email addresses at which customers reach the operator.
+	Contacts []string
 }
 
 // Dialer opens connections to the node's own gRPC server on behalf of a user. *auth.Inside

@@ -68,3 +68,24 @@ func TestDrillStartCommandRehearsesAttack(t *testing.T) {
 		t.Errorf("the customer's report is\n%s\nwant no drill in it", report)
 	}
 }
+
+// TestDrillExceedsRaisedThresholds checks that a drill is detected if the customer's document or
+// the detector's document has thresholds above the usual simulated flood.
+func TestDrillExceedsRaisedThresholds(t *testing.T) {
+	for name, settings := range map[string]string{
+		"customer": "detection: {min_rate: 5Gbps, min_packets: 2Mpps}\n",
+		"detector": "---\nkind: Detector\nname: detector\ndetection: {min_rate: 800Gbps, min_packets: 300Mpps}\n",
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newShell(t)
+			customer := strings.Replace(firstDayCustomer, "1Gbps", "100Gbps", 1)
+			if code, _, stderr := s.run(s.pki.Admin, customer+settings, "apply", "-f", "-"); code != 0 {
+				t.Fatalf("apply: exit code %d: %s", code, stderr)
+			}
+			code, stdout, stderr := s.run(s.pki.Admin, "", "drill", "start", "203.0.113.10", "--timeout", "10m")
+			if code != 0 || !strings.Contains(stdout, "This is a drill") {
+				t.Errorf("drill start: exit code %d, output\n%s%s\nwant 0 and a drill", code, stdout, stderr)
+			}
+		})
+	}
+}

@@ -120,6 +120,8 @@ func TestLinksCommandsSendExpectedRequests(t *testing.T) {
 		{"status does not support csv", "status|-o|csv", 2, "write table, wide, json or yaml", nil},
 		{"an invalid separator", "list|--csv|--separator|tab", 2, "is not one character", nil},
 		{"show", "show|203.0.113.4/30", 0, "203.0.113.64/28", nil},
+		{"show a customer", "show|uni-a", 0, "203.0.113.64/28", &pb.ListLinksRequest{Customer: "uni-a"}},
+		{"show a customer without links", "show|nobody", 4, "has no links", nil},
 		{"show an unknown link", "show|203.0.113.9", 4, "there is no such link", nil},
 		// The owner and MovesTo come from the plan that the fake server's GetLink returns.
 		{"plan keeps the fields that are not given", "plan|uni-a|--due|2027-02-28|--reason|call|--request-id|r", 0, "The plan is recorded.", &pb.PlanLinksRequest{

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/tidegate/tidegate/internal/lib/format"
+	"github.com/tidegate/tidegate/policy/ident"
 )
 
 // maxTypedDecimals is the largest number of decimals that a user is assumed to type in a rate
@@ -42,8 +43,7 @@ func RoundRates(text string) string {
 // which the text was stored. If that is a person, the text may quote that person, so it is returned
 // unchanged.
 func RoundRatesUnlessQuoted(by, text string) string {
-	role, _, _ := strings.Cut(by, "/")
-	if role == "operator" || role == "admin" || role == "approver" || role == "customer" {
+	if ident.Principal(by).IsStaff() || strings.HasPrefix(by, ident.CustomerPrefix) {
 		return text
 	}
 	return RoundRates(text)

@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/internal/line/congestion"
 	"github.com/tidegate/tidegate/internal/traffic/signature"
+	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -26,6 +27,9 @@ func (row *MergedAttack) buildAssessment(v StatusWithReason) *pb.Assessment {
 	out := &pb.Assessment{
 		Reason: string(v.Reason), Sentence: display.RoundRates(row.describeStatus(v)) + ".", Mitigation: formatMitigationID(row.Mitigation),
 		Line: e.Line, Evidence: describeLineEvidence(e), Measured: congestion.Source(e.Line.GetSource()).Measured(),
+	}
+	if v.Status == NeedsYou && e.Line.GetState() == string(congestion.Clear) {
+		out.Evidence = "The problem is not a congested line. " + out.GetEvidence()
 	}
 	if len(row.Targets) > 0 {
 		out.Target = row.Targets[0].String()
@@ -86,7 +90,12 @@ func (row *MergedAttack) describeStatus(v StatusWithReason) string {
 	case NoRuleCode, GetsThroughCode, UnreachedCode, TransitFullCode:
 		return "The attack is not stopped: " + explanation + lacking
 	case ReviewCode:
-		return "The detector cannot distinguish this traffic from real users: " + explanation
+		const doubt = "The detector cannot distinguish this traffic from real users"
+		if row.Why.Code != reason.Doubtful || row.Explanation == "" {
+			return doubt + ": " + explanation
+		}
+		// The verdict's text would only repeat the doubt, with the detector's words in brackets.
+		return doubt + ", so there is no rule. It reports: " + strings.TrimSuffix(row.Explanation, ".")
 	case HeldCode, CostlyCode:
 		return "The customer is online: " + explanation + lacking
 	case CutOffCode:

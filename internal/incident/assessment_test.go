@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/tidegate/tidegate/policy/reason"
 )
 
 // TestBlockedTargetIsNeitherProtectedNorOver checks the status of an attack whose target gets no
@@ -20,5 +22,16 @@ func TestBlockedTargetIsNeitherProtectedNorOver(t *testing.T) {
 		if v != (StatusWithReason{Checking, CutOffCode}) || !strings.Contains(got.GetSentence(), "blocked on purpose") || got.GetMitigation() != "M2" {
 			t.Errorf("quiet since %v: status = %v with %v, want checking because M2 blocks the target", quietSince, v, got)
 		}
+	}
+}
+
+// TestDoubtIsStatedOnce checks that the sentence for traffic that needs a review gives the
+// detector's explanation without the verdict's text around it.
+func TestDoubtIsStatedOnce(t *testing.T) {
+	status := Status{Effect: UnknownEffect(""), Why: reason.Doubtful.Textf("no rule: the new traffic may be legitimate [A flood.]")}
+	row := MergedAttack{Listed: Listed{&SignalRecord{Explanation: "A flood."}, status}}
+	const want = "The detector cannot distinguish this traffic from real users, so there is no rule. It reports: A flood"
+	if got := row.describeStatus(StatusWithReason{NeedsYou, ReviewCode}); got != want {
+		t.Errorf("describeStatus() = %q, want %q", got, want)
 	}
 }

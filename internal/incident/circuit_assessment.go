@@ -53,6 +53,9 @@ func assessCircuit(s *policy.State, in *pb.Incident, filled bool, now time.Time)
 			out.Reason = string(TransitFullCode)
 		}
 		explainFullCircuit(s, in, out)
+		if !paged {
+			out.Sentence += " tidegate is checking whether it stays full."
+		}
 	case c.BitsPerSecond == nil:
 		status = Checking
 		out.Reason = string(UnprovenCode)

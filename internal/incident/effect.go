@@ -138,7 +138,7 @@ func (e *Effect) DescribeLeak() string {
 	}
 	amount := format.Rate(max(e.PassedBits, 0))
 	if e.Passed >= 0 {
-		amount = Percent(e.Passed)
+		amount = attackShareText(e.Passed)
 	}
 	if e.Contradiction != "" {
 		return "lets " + amount + " through (estimate): " + e.Contradiction

@@ -221,7 +221,7 @@ func (store *Store) statusFromCounters(s *policy.State, a *SignalRecord) Status 
 	}
 	out.State = Held
 	out.Share = p.Through / p.Arrives
-	out.Why = reason.Reason{Code: HeldCode, Text: fmt.Sprintf("M%d lets %s through", out.Mitigation, Percent(out.Share))}
+	out.Why = reason.Reason{Code: HeldCode, Text: fmt.Sprintf("M%d lets %s through", out.Mitigation, attackShareText(out.Share))}
 	if leaks {
 		out.State = Open
 		out.Why.Code = GetsThroughCode
@@ -282,6 +282,15 @@ func hasActiveRules(m *record.Mitigation) bool { return m.Announced() && m.Step 
 func Percent(share float64) string {
 	if share <= 0 {
 		return "nothing"
+	}
+	return format.Percent(share)
+}
+
+// attackShareText formats the share of an attack that passes a rule. For 0 it names the attack,
+// because a rule that "lets nothing through" would seem to cut the customer off.
+func attackShareText(share float64) string {
+	if share <= 0 {
+		return "none of the attack"
 	}
 	return format.Percent(share)
 }

@@ -298,10 +298,10 @@ func TestStatusDependsOnShareOfAttackThatRoutersPass(t *testing.T) {
 		why    string
 	}{
 		{"no router counters", "dns_amplification", []float64{-1}, incident.Unproven, "M1 is announced, and router counters do not prove its effect"},
-		{"discarded", "dns_amplification", []float64{0}, incident.Held, "M1 lets nothing through"},
-		{"a router starts to discard late", "dns_amplification", []float64{1, 1, 0}, incident.Held, "M1 lets nothing through"},
+		{"discarded", "dns_amplification", []float64{0}, incident.Held, "M1 lets none of the attack through"},
+		{"a router starts to discard late", "dns_amplification", []float64{1, 1, 0}, incident.Held, "M1 lets none of the attack through"},
 		{"a router does not discard", "dns_amplification", []float64{0, 0.5, 0.5, 0.5}, incident.Open, "M1 lets 50 % through"},
-		{"a router discards again after a leak", "dns_amplification", []float64{0.5, 0.5, 0.5, 0, 0, 0}, incident.Held, "M1 lets nothing through"},
+		{"a router discards again after a leak", "dns_amplification", []float64{0.5, 0.5, 0.5, 0, 0, 0}, incident.Held, "M1 lets none of the attack through"},
 		{"a rate limit passes its rate", "ntp_amplification", []float64{0.1, 0.1, 0.1}, incident.Held, "M1 lets 10 % through"},
 		{"several routers let the rate through", "ntp_amplification", []float64{0.2, 0.2, 0.2}, incident.Held, "M1 lets 20 % through"},
 		{"a router does not limit", "ntp_amplification", []float64{1, 1, 1, 1}, incident.Open, "M1 lets 100 % through"},

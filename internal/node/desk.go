@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"log/slog"
+	"net/mail"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -33,6 +34,8 @@ type Desk struct {
 	Cert, Key string
 	Drills    string // directory of drill reports, if any
 	OIDC      *OIDC  // nil if OpenID Connect is not used
+	// Contacts lists the phone numbers and email addresses that the web UI shows to customers.
+	Contacts []string
 }
 
 // readDesk reads and validates the desk section, which configures the web UI.
@@ -54,9 +57,28 @@ func readDesk(s *strict.Section, dir string, secrets map[string]string) Desk {
 	if (d.Cert == "") != (d.Key == "") {
 		sub.AddProblem("cert", "and key must be set together: write both, or neither to use the node's own certificate")
 	}
+	for _, contact := range sub.Texts("contacts") {
+		d.Contacts = append(d.Contacts, contact.Value)
+	}
 	d.OIDC = readOIDC(sub, secrets)
 	sub.RejectUnknownKeys()
 	return d
+}
+
+// operatorContacts returns the contacts that the web UI shows to customers. The default is the
+// address to which they would reply to an email.
+func (c Config) operatorContacts() []string {
+	if len(c.Desk.Contacts) > 0 {
+		return c.Desk.Contacts
+	}
+	address := c.Mail.ReplyTo
+	if address == "" && !c.Mail.StaffOnly {
+		address = c.Mail.From
+	}
+	if parsed, err := mail.ParseAddress(address); err == nil {
+		return []string{parsed.Address}
+	}
+	return nil
 }
 
 // newSignIn returns the authenticator for users of the web UI, or nil if the web UI is disabled.
@@ -75,7 +97,8 @@ func (w *wiring) deskComponent(server *api.Server, signIn *signin.SignIn, incide
 	cfg := w.n.cfg
 	var attacks atomic.Uint64 // counts changes to incidents
 	flows := cfg.Flows.hasStore()
-	d, err := webui.New(webui.Config{Cluster: cfg.Cluster.Name, Node: cfg.Node, Drills: cfg.Desk.Drills, BasePath: signIn.BasePath()}, webui.Deps{
+	config := webui.Config{Cluster: cfg.Cluster.Name, Node: cfg.Node, Drills: cfg.Desk.Drills, BasePath: signIn.BasePath(), Contacts: cfg.operatorContacts()}
+	d, err := webui.New(config, webui.Deps{
 		Inside: server.Inside(), SignIn: signIn, Logger: w.n.log.With("part", "desk"),
 		Changes: func() uint64 { return uint64(w.controller.State().Index()) + attacks.Load() },
 		Links:   func() bool { return flows || w.controller.State().Ledger().Last() != 0 },

@@ -40,8 +40,8 @@ func readOIDC(s *strict.Section, secrets map[string]string) *OIDC {
 	if roles, ok := sub.Subsection("roles"); ok {
 		for _, group := range roles.UnreadKeys() {
 			role := auth.Role(roles.Text(group))
-			if !slices.Contains([]auth.Role{auth.Viewer, auth.Operator, auth.Approver, auth.Admin}, role) {
-				roles.AddProblem(group, "%q is not one of viewer, operator, approver, admin; for customers, name a claim under customer", role)
+			if !slices.Contains([]auth.Role{auth.Viewer, auth.Operator, auth.Approver, auth.OperatorApprover, auth.Admin}, role) {
+				roles.AddProblem(group, "%q is not one of viewer, operator, approver, operator+approver, admin; for customers, name a claim under customer", role)
 			}
 			o.Roles[group] = role
 		}

@@ -30,7 +30,8 @@ type Mail struct {
 	Zone          *time.Location
 	EHLO          string      // defaults to the host name
 	OAuth         *mail.OAuth // nil if Secret is a password
-	StaffOnly     bool        // disables mail to customers
+	StaffOnly     bool        // disables the emails to customers about attacks
+	NoLinkEmails  bool        // disables the emails to customers about their use of link addresses
 	TLS           mail.TLSMode
 	CA            string // PEM file; empty for the system's CAs
 	ServerName    string
@@ -67,6 +68,9 @@ func readMail(s *strict.Section, dir string, secrets map[string]string) Mail {
 	}
 	m.readTLS(sub, dir)
 	sub.DecodeKey("staff_only", &m.StaffOnly)
+	linkEmails := !m.StaffOnly
+	sub.DecodeKey("link_emails", &linkEmails)
+	m.NoLinkEmails = !linkEmails
 	zone := sub.Text("time_zone")
 	var err error
 	if m.Zone, err = time.LoadLocation(zone); err != nil || zone == "Local" {
@@ -139,9 +143,9 @@ func (m Mail) loadTemplates() (*mail.Texts, error) {
 }
 
 // linkMailTemplates returns the templates for emails to customers about their link addresses, or
-// nil if this node sends no mail to customers.
+// nil if this node does not send these emails.
 func (w *wiring) linkMailTemplates() *mail.Texts {
-	if w.n.cfg.Mail.Server == "" || w.n.cfg.Mail.StaffOnly {
+	if w.customerMailConfig().Server == "" || w.n.cfg.Mail.NoLinkEmails {
 		return nil
 	}
 	texts, _ := w.n.cfg.Mail.loadTemplates() // newMailer logs the error.
@@ -170,10 +174,12 @@ func (w *wiring) newMailer(server *api.Server, attacks mail.Attacks, past *histo
 }
 
 // customerMailConfig returns the mail configuration for customer emails. Its Server is empty if
-// StaffOnly is set, or if the node lacks the password.
+// customers get no email of any kind, or if the node lacks the password.
 func (w *wiring) customerMailConfig() *mail.Config {
 	config := w.mailConfig()
-	if w.n.cfg.Mail.StaffOnly || w.n.lackingSecret(w.n.cfg.Mail.Secret) != "" {
+	m := w.n.cfg.Mail
+	config.OnlyLinkUsage = m.StaffOnly
+	if m.StaffOnly && m.NoLinkEmails || w.n.lackingSecret(m.Secret) != "" {
 		config.Server = ""
 	}
 	return config

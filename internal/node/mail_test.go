@@ -68,21 +68,26 @@ func TestBrokenMailTemplatesAreOnlyAWarning(t *testing.T) {
 }
 
 // TestStaffOnlyDisablesCustomerMail checks that staff_only disables attack notices and link emails
-// to customers, but not mail to staff.
+// to customers, but not mail to staff, and that link_emails overrides it for link emails alone.
 func TestStaffOnlyDisablesCustomerMail(t *testing.T) {
 	t.Parallel()
 	const top = "node: n1\ndata_dir: data\nbgp: {asn: 65001, router_id: 192.0.2.1}\nmail:\n  server: 127.0.0.1:25\n  from: noc@example.net\n"
-	for setting, toCustomers := range map[string]bool{"": true, "  staff_only: true": false} {
+	for setting, want := range map[string]struct{ notices, letters bool }{
+		"":                   {true, true},
+		"  staff_only: true": {false, false},
+		"  staff_only: true\n  link_emails: true": {false, true},
+		"  link_emails: false":                    {true, false},
+	} {
 		cfg, err := ParseConfig("n1.yaml", "/etc/tidegate", []byte(top+setting))
 		if err != nil {
 			t.Fatal(err)
 		}
 		w := &wiring{n: &Node{cfg: cfg}}
 		staff := w.mailConfig().Server != ""
-		notices := w.customerMailConfig().Server != ""
+		notices := w.customerMailConfig().Server != "" && !w.customerMailConfig().OnlyLinkUsage
 		letters := w.linkMailTemplates() != nil
-		if !staff || notices != toCustomers || letters != toCustomers {
-			t.Errorf("with %q: staff mail %t, customer notices %t, link emails %t; want true, %t, %t", setting, staff, notices, letters, toCustomers, toCustomers)
+		if !staff || notices != want.notices || letters != want.letters {
+			t.Errorf("with %q: staff mail %t, customer notices %t, link emails %t; want true, %t, %t", setting, staff, notices, letters, want.notices, want.letters)
 		}
 	}
 }

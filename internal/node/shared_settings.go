@@ -34,7 +34,7 @@ func (c Config) sharedDigests(secrets map[string]string) map[string]string {
 
 	m := c.Mail
 	set("mail", m.Server != "", m.Server, m.From, m.ReplyTo, m.User, secrets[m.Secret], m.Language, m.Zone.String(), m.StaffOnly,
-		m.TLS, m.ServerName, m.CA != "", m.Templates != "", fmt.Sprint(m.OAuth))
+		m.NoLinkEmails, m.TLS, m.ServerName, m.CA != "", m.Templates != "", fmt.Sprint(m.OAuth))
 	set("probes.enabled", c.Probes.Enabled)
 	set("snmp", c.SNMP != SNMP{}, c.SNMP.sharedValues(secrets)...)
 	usual := History{Days: int(history.DefaultKeep / day), SourceDays: int(history.DefaultKeepSources / day)}

@@ -67,8 +67,12 @@ func incidentAlerts(all []*pb.Incident, now time.Time) []Alert {
 		details := fmt.Sprintf("It began at %s. Status and peak are as of %s. %s Details: tidegate attack show %s",
 			formatTimeOfDay(one.GetBegan().AsTime()), now.UTC().Format("15:04:05 UTC"), incident.ForDisplay(one).GetAssessment().GetSentence(), one.GetId())
 		summary := what + ". " + responseDescription(one) + " Status: " + incident.StatusText(one.GetStatus()) + "."
-		if one.GetStatus() == incident.Over {
+		switch one.GetStatus() {
+		case incident.Over:
 			summary = incidentOutcome(one)
+		case incident.NeedsYou:
+			// Only a page asks for a person, so this alert gives the facts without that status.
+			summary = what + ". " + responseDescription(one) + " " + incident.ForDisplay(one).GetAssessment().GetSentence()
 		}
 		out = append(out, newIncidentAlert(one, "TidegateIncident", severityInfo, summary, details).withLabel(incidentIDLabel, one.GetId()))
 	}

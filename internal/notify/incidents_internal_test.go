@@ -1,11 +1,13 @@
 package notify
 
 import (
+	"strings"
 	"testing"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/tidegate/tidegate/internal/incident"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -28,5 +30,18 @@ func TestLikelyTransferRaisesNoIncidentAlert(t *testing.T) {
 		if got := incidentAlerts([]*pb.Incident{in}, time.Now()); len(got) != c.alerts {
 			t.Errorf("%s: incidentAlerts() = %v, want %d alerts", name, got, c.alerts)
 		}
+	}
+}
+
+// TestInformationalAlertAsksForNobody checks that the informational alert of an incident that needs
+// a person says what is wrong, and leaves the call for a person to the page.
+func TestInformationalAlertAsksForNobody(t *testing.T) {
+	in := &pb.Incident{
+		Kind: pb.IncidentKind_INCIDENT_KIND_ATTACK, Customer: "a", Status: incident.NeedsYou,
+		Assessment: &pb.Assessment{Sentence: "The attack is not stopped."},
+	}
+	got := incidentAlerts([]*pb.Incident{in}, time.Now())[0].Annotations["summary"]
+	if strings.Contains(got, "needs you") || !strings.Contains(got, "The attack is not stopped.") {
+		t.Errorf("summary = %q, want the assessment instead of the status", got)
 	}
 }

@@ -344,3 +344,15 @@ type ApproveRequest = approval.ApproveRequest
 
 // RejectRequest rejects something that awaits approval, identified as in ApproveRequest.
 type RejectRequest = approval.RejectRequest
+
+// MayBeSamePerson reports whether the approver counts as the requester, and so cannot approve the
+// request.
+func MayBeSamePerson(s *policy.State, requester, approver record.Principal) bool {
+	return approval.MayBeSamePerson(s, requester, approver)
+}
+
+// IsRequester reports whether p made a request, in any role or through one of its tokens, and so
+// can cancel it.
+func IsRequester(s *policy.State, requester, p record.Principal) bool {
+	return approval.IsRequester(s, requester, p)
+}

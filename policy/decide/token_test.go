@@ -168,3 +168,35 @@ func TestTokenCreatorOrUserCannotApprove(t *testing.T) {
 		})
 	}
 }
+
+// TestApprovingTokenCountsAsItsPeople checks that a token which may approve needs a person, and
+// that it cannot approve a request of that person or of its creator, whatever credential they used.
+func TestApprovingTokenCountsAsItsPeople(t *testing.T) {
+	for requester, want := range map[record.Principal]reason.Code{
+		"operator/carol":               reason.SecondPerson,
+		"operator/script;token=script": reason.SecondPerson,
+		"admin/root":                   reason.SecondPerson,
+		"operator+approver/dave":       reason.Approved,
+	} {
+		t.Run(string(requester), func(t *testing.T) {
+			sg := inventory.DefaultSafeguards()
+			sg.ApprovalAddresses = 1
+			w := newWorld(t, append(baseDocs(), sg)...)
+			w.by = "admin/ada"
+			w.must(record.Mitigated, reason.TokenMade, tokenRequest("script", func(r *decide.CreateTokenRequest) { r.Token.Person = "carol" }))
+			w.by = "admin/root"
+			phone := tokenRequest("phone", func(r *decide.CreateTokenRequest) { r.Token.Role = "operator+approver" })
+			if d := w.decide(phone); d.Verdict.Kind != record.Refused {
+				t.Errorf("verdict on a token without a person = %v, want a refusal", d.Verdict)
+			}
+			phone.Token.Person = "carol"
+			w.must(record.Mitigated, reason.TokenMade, phone)
+			w.by = requester
+			w.must(record.AwaitsApproval, reason.AwaitsApproval, discard("192.0.2.3/32"))
+			w.by = "operator+approver/phone;token=phone"
+			if d := w.decide(&decide.ApproveRequest{Mitigation: 1}); d.Verdict.Reason.Code != want {
+				t.Errorf("verdict = %v, want %s", d.Verdict, want)
+			}
+		})
+	}
+}

@@ -19,6 +19,9 @@ type Principal string
 // CustomerPrefix is the prefix of every principal that acts for a customer.
 const CustomerPrefix = "customer/"
 
+// OperatorApprover is the role of a principal that is both an operator and an approver.
+const OperatorApprover = "operator+approver"
+
 // These markers introduce the suffix of a principal that authenticated without a certificate. They
 // are followed by the name of the bearer token or by the OpenID Connect account.
 const (
@@ -44,6 +47,13 @@ func (p Principal) Account() string {
 func (p Principal) Who() string {
 	who, _, _ := strings.Cut(string(p), ";")
 	return who
+}
+
+// IsStaff reports whether p has a role in which the operator's staff change or approve something:
+// operator, approver, both of these, or admin.
+func (p Principal) IsStaff() bool {
+	role, _, _ := strings.Cut(string(p), "/")
+	return role == "operator" || role == "approver" || role == OperatorApprover || role == "admin"
 }
 
 // Scope returns the customer that p acts for, and reports whether p is a customer principal. Such a

@@ -400,3 +400,16 @@ func (l *Ledger) Find(r *Record) Finding {
 	}
 	return f
 }
+
+// MayHaveBegunEarlier reports whether the stage of f, which is the finding for the record r, may
+// have begun before f.Since, because the ledger shows no other stage before that day.
+func (l *Ledger) MayHaveBegunEarlier(r *Record, f Finding) bool {
+	switch f.Stage {
+	case StageSending:
+		return r.countCleanDays(l.evaluated, 0, f.Since-1).n < CleanDays
+	case StageClean:
+		return f.Last.Day == 0
+	default:
+		return false
+	}
+}

@@ -207,7 +207,7 @@ func (l *Limiter) refilledBucket(c auth.Caller) *Bucket {
 			rate = l.Detectors
 		case auth.Customer:
 			rate = l.Customers
-		case auth.Member, auth.Admin, auth.Operator, auth.Viewer, auth.Approver, auth.Router:
+		case auth.Member, auth.Admin, auth.Operator, auth.Viewer, auth.Approver, auth.OperatorApprover, auth.Router:
 		}
 		if c.PerSecond > 0 {
 			rate = float64(c.PerSecond)

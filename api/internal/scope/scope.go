@@ -346,6 +346,7 @@ func (o *Customer) filterLink(l *pb.LinkRecord) *pb.LinkRecord {
 		Prefix: l.GetPrefix(), Customer: l.GetCustomer(), CustomerName: l.GetCustomerName(), Pe: l.GetPe(), Interface: l.GetInterface(), Use: l.GetUse(),
 		Since: l.GetSince(), LastSent: l.GetLastSent(), BitsPerSecond: l.GetBitsPerSecond(), Services: l.GetServices(), Agreed: l.GetAgreed(),
 		CleanDays: l.GetCleanDays(), Note: l.GetNote(), LastLetter: l.GetLastLetter(), Letters: l.GetLetters(), Attacks: l.GetAttacks(),
+		SinceOrEarlier: l.GetSinceOrEarlier(),
 	}
 }
 

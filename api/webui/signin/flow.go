@@ -13,6 +13,7 @@ import (
 	"golang.org/x/oauth2"
 
 	"github.com/tidegate/tidegate/api/auth"
+	"github.com/tidegate/tidegate/policy"
 )
 
 // flowCookie is the name of the cookie that holds the authFlow while a user signs in at the OIDC
@@ -40,21 +41,6 @@ func (s *SignIn) flowFromCookie(r *http.Request) (authFlow, bool) {
 	}
 	next, err := url.QueryUnescape(parts[3])
 	return authFlow{parts[0], parts[1], parts[2], safeRedirectPath(next)}, err == nil
-}
-
-// safeRedirectPath returns its argument if that is a path on this site, and "/" otherwise. This
-// prevents open redirects through links to the sign-in page.
-func safeRedirectPath(next string) string {
-	u, err := url.Parse(next) // Parse rejects control characters.
-	if err != nil || len(next) > 1000 {
-		return "/"
-	}
-	namesHost := u.IsAbs() || u.Host != "" || strings.HasPrefix(next, "//")
-	isPlainPath := strings.HasPrefix(next, "/") && !strings.Contains(next, `\`)
-	if namesHost || !isPlainPath {
-		return "/"
-	}
-	return next
 }
 
 // redirectToProvider starts an OIDC sign-in by redirecting the browser to the provider. It is
@@ -133,7 +119,13 @@ func (s *SignIn) handleCallback(w http.ResponseWriter, r *http.Request) {
 // roles or, if it has none, one for each of its customers.
 func (s *SignIn) allowedIdentities(account auth.Identity, claims map[string]any) []auth.Identity {
 	var out []auth.Identity
-	for _, role := range s.provider.rolesFromGroups(lookupClaim(claims, s.provider.cfg.Groups)) {
+	roles := s.provider.rolesFromGroups(lookupClaim(claims, s.provider.cfg.Groups))
+	// During a rolling upgrade, the leader may not know the combined role, and would refuse all of
+	// the user's writes. Until the upgrade is finalized, the user therefore chooses one role.
+	if len(roles) > 1 && s.deps.State().Level() >= policy.Level9 {
+		roles = []auth.Role{auth.OperatorApprover}
+	}
+	for _, role := range roles {
 		out = append(out, auth.Identity{Role: role, Name: account.Name, Account: account.Account})
 	}
 	if len(out) > 0 {

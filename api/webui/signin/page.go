@@ -67,6 +67,9 @@ func (s *SignIn) showSignIn(w http.ResponseWriter, r *http.Request) {
 			})
 			return
 		}
+		if next != "/" {
+			s.rememberNextPage(w, next)
+		}
 		p := page{Title: "Sign in", Text: "Sign in with a link from tidegate desk, or with a client certificate in your browser.", ByLink: true}
 		if s.provider != nil {
 			p.Text = ""

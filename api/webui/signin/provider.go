@@ -242,16 +242,15 @@ func (p *oidcClient) customersFromClaims(claims map[string]any, st *policy.State
 	return slices.Compact(out)
 }
 
-// rolesFromGroups returns the roles from which a user with the given groups claim may choose. It
-// omits roles that a higher one includes: admin includes all others, and operator and approver each
-// include viewer.
+// rolesFromGroups returns the roles that the given groups claim grants. It omits roles that a higher
+// one includes, so it returns several only for a user who is both an operator and an approver.
 func (p *oidcClient) rolesFromGroups(claim any) []auth.Role {
 	has := make(map[auth.Role]bool)
 	for _, name := range claimStrings(claim) {
 		// Keycloak sends a top-level group as /NAME.
 		has[cmp.Or(p.cfg.Roles[name], p.cfg.Roles[strings.TrimPrefix(name, "/")])] = true
 	}
-	for _, equal := range [][]auth.Role{{auth.Admin}, {auth.Operator, auth.Approver}, {auth.Viewer}} {
+	for _, equal := range [][]auth.Role{{auth.Admin}, {auth.OperatorApprover}, {auth.Operator, auth.Approver}, {auth.Viewer}} {
 		if roles := slices.DeleteFunc(equal, func(r auth.Role) bool { return !has[r] }); len(roles) > 0 {
 			return roles
 		}

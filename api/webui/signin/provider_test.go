@@ -149,7 +149,7 @@ func TestOIDCClaimsDetermineIdentityOrErrorPage(t *testing.T) {
 		{name: "operator", claims: said("alice", []string{"x", "noc"}), code: 200, says: "/attack/M17 operator/alice" + account, who: "operator/alice" + account},
 		{name: "one group", claims: said("alice", "all"), code: 200, who: "viewer/alice" + account},
 		{name: "the strongest", claims: said("alice", []string{"all", "noc", "leads", "roots"}), code: 200, who: "admin/alice" + account},
-		{name: "two to choose from", claims: said("alice", []string{"all", "noc", "leads"}), code: 200, says: "Continue as approver", who: "nobody"},
+		{name: "operator and approver", claims: said("alice", []string{"all", "noc", "leads"}), code: 200, who: "operator+approver/alice" + account},
 		{name: "a mail address", claims: said("alice@example.net", "noc"), code: 200, who: "operator/alice" + account},
 		{name: "no group", claims: said("alice", nil), code: 403, says: "one of these groups: all, leads, noc, roots", who: "nobody"},
 		{name: "other groups", claims: said("alice", []string{"sales"}), code: 403, says: "Your account has no tidegate role", who: "nobody"},
@@ -273,10 +273,12 @@ func TestSignInRecoversFromProviderOutage(t *testing.T) {
 	})
 }
 
-// TestUserWithTwoRolesChoosesOne checks that a user in two groups has one role at a time, and can
-// choose only a role of those groups.
+// TestUserWithTwoRolesChoosesOne checks that, until an upgrade is finalized, a user in two groups
+// has one role at a time, and can choose only a role of those groups.
 func TestUserWithTwoRolesChoosesOne(t *testing.T) {
 	s := newSite(t, providerConfig())
+	s.state = policy.NewState()
+	s.apply(&policy.PutLevel{Level: policy.LevelNetwork})
 	// The group noc grants the role operator, and leads grants approver.
 	newFakeProvider(t, s, map[string]any{"sub": "s1", "preferred_username": "alice", "groups": []string{"noc", "leads"}})
 	b := s.browser()

@@ -205,7 +205,8 @@ func (s *SignIn) showLinkConfirmation(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// redeemLink consumes the posted sign-in link and starts a session for its identity.
+// redeemLink consumes the posted sign-in link and starts a session for its identity. It returns the
+// browser to the page that required the sign-in.
 func (s *SignIn) redeemLink(w http.ResponseWriter, r *http.Request) {
 	e, ok := s.links.pop(r.PostFormValue("link"))
 	if !ok {
@@ -216,5 +217,5 @@ func (s *SignIn) redeemLink(w http.ResponseWriter, r *http.Request) {
 	e.expires = time.Time{}
 	s.startSession(w, r, e)
 	s.deps.Logger.Info("signed in with a one-time link", "by", e.identity.String())
-	http.Redirect(w, r, "/", http.StatusSeeOther)
+	http.Redirect(w, r, s.takeNextPage(w, r), http.StatusSeeOther)
 }

@@ -369,3 +369,24 @@ func TestCookiesStayBelowBasePath(t *testing.T) {
 		}
 	}
 }
+
+// TestSignInLinkReturnsToOpenedPage checks that a sign-in with a link leads once to the page that
+// asked for it, and only if that is a page of the web UI.
+func TestSignInLinkReturnsToOpenedPage(t *testing.T) {
+	for next, want := range map[string]string{
+		"/incidents/I1?range=5m": "/incidents/I1",
+		"https://login.test/":    "/",
+		"//login.test/":          "/",
+		"/%2e%2e/other":          "/",
+	} {
+		s := newSite(t, nil)
+		b := s.browser()
+		b.do(http.MethodGet, "https://desk.test/sign-in/?next="+url.QueryEscape(next), nil)
+		for _, want := range []string{want, "/"} {
+			link, _ := s.Link(auth.Identity{Role: auth.Operator, Name: "alice"}, auth.Certificate{})
+			if _, got := b.redeemLink(link); got != want+" operator/alice" {
+				t.Errorf("after opening %q, the sign-in led to %q, want %s", next, got, want)
+			}
+		}
+	}
+}

@@ -14,3 +14,20 @@ document.addEventListener("htmx:after:swap", () => {
     message.previousElementSibling.ariaInvalid = message.textContent ? "true" : null;
   }
 });
+
+// A Copy button needs this script, so it is hidden without it. If the browser denies access to the
+// clipboard, the text is selected instead.
+for (const button of document.querySelectorAll("button[data-copy]")) {
+  const source = document.getElementById(button.dataset.copy);
+  button.hidden = false;
+  button.ariaLive = "polite";
+  button.addEventListener("click", async () => {
+    try {
+      await navigator.clipboard.writeText(source.textContent);
+      button.textContent = "✓ Copied";
+    } catch {
+      getSelection().selectAllChildren(source);
+      button.textContent = "Copy the selected text yourself";
+    }
+  });
+}

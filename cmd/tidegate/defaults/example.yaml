@@ -5,7 +5,7 @@ id: example
 name: Example customer
 official: [203.0.113.0/24, "2001:db8:a::/48"]
 links:
-  - {prefix: 203.0.113.4/30, pe: pe1, interface: xe-0/0/1, state: in-use}
+  - {prefix: 203.0.113.4/30, pe: pe1, interface: xe-0/0/1}
 ---
 kind: Customer
 id: example-1g

@@ -78,6 +78,7 @@ A member certificate must list the addresses at which the node is reached:
 
   tidegate pki issue member/n1 --host 192.0.2.1 --host n1.example.net --out n1
   tidegate pki issue operator/alice --lifetime 90d --out alice
+  tidegate pki issue operator+approver/carol --out carol
   tidegate pki issue customer/uni-a/bob --out bob`, strings.Join(roles, ", ")), cli.ExactArgs("ROLE/NAME"),
 		func(_ context.Context, p *output.Printer, args []string) error {
 			role, name, ok := strings.Cut(args[0], "/")

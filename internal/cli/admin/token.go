@@ -23,8 +23,9 @@ import (
 // TokenCommand returns the command "tidegate token".
 func TokenCommand(a *cli.App) *cobra.Command {
 	return a.NewCommandGroup("token", "create, list and revoke bearer tokens",
-		`A bearer token replaces a certificate for programs that cannot use one. It has a role (viewer, operator, detector or
-customer), an expiry, and a name that the audit records show. It is sent over TLS only; the cluster keeps only its hash.`,
+		`A bearer token replaces a certificate for programs that cannot use one. It has a role (viewer, operator,
+operator+approver, detector or customer), an expiry, and a name that the audit records show. It is sent over TLS only;
+the cluster keeps only its hash.`,
 		tokenCreateCommand(a), tokenListCommand(a), tokenRevokeCommand(a))
 }
 
@@ -86,7 +87,7 @@ with ca.pem and token, for use as --tls-dir. Otherwise it prints the token, whic
 			return p.TokenCreated(r, token, out)
 		})
 	f := c.Flags()
-	f.StringVar(&req.Role, "role", "", "role of the token: viewer, operator, detector or customer"+cli.MandatorySuffix)
+	f.StringVar(&req.Role, "role", "", "role of the token: viewer, operator, operator+approver (with --person), detector or customer"+cli.MandatorySuffix)
 	f.StringVar(&req.Customer, "customer", "", "with --role customer: the customer that the token belongs to")
 	f.StringVar(&req.Source, "source", "", "with --role detector: detector name under which the token reports (default: NAME)")
 	f.StringVar(&req.Person, "person", "",

@@ -48,8 +48,13 @@ func customerShowCommand(a *cli.App) *cobra.Command {
 	cmd := a.NewCommand("show ID", "show one customer and its links", "", cli.ExactArgs("ID"),
 		func(ctx context.Context, p *output.Printer, args []string) error {
 			var r *pb.GetDocumentResponse
+			var links []*pb.LinkRecord
 			if err := a.WithClientAndTimeout(ctx, func(ctx context.Context, c *client.Client) (err error) {
 				r, err = getCustomer(ctx, c, args[0])
+				if err != nil {
+					return err
+				}
+				links, err = c.LinksOf(ctx, r.GetDocument().GetCustomer().GetId())
 				return err
 			}); err != nil {
 				return err
@@ -57,7 +62,7 @@ func customerShowCommand(a *cli.App) *cobra.Command {
 			if err := printRPKIFindingsWithCluster(ctx, a, vrps, []*pb.Document{r.GetDocument()}); err != nil {
 				return err
 			}
-			return p.Customer(r)
+			return p.Customer(r, links)
 		})
 	addVRPsFlag(cmd, &vrps)
 	return cmd

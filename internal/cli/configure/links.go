@@ -3,6 +3,7 @@ package configure
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -10,6 +11,7 @@ import (
 	"github.com/tidegate/tidegate/internal/cli"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
+	"github.com/tidegate/tidegate/internal/config/spelling"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -102,15 +104,44 @@ func parseLinkUses(words []string) ([]pb.LinkUse, error) {
 }
 
 func linksShowCommand(a *cli.App) *cobra.Command {
-	return a.NewLongRunningCommand("show LINK", "show a link's daily traffic, migration plan and history",
-		"LINK is the link's prefix, or an address in it.\n\n  tidegate links show 203.0.113.4/30", cli.ExactArgs("LINK"),
+	return a.NewLongRunningCommand("show LINK|CUSTOMER", "show a link's daily traffic, migration plan and history",
+		`LINK is the link's prefix, or an address in it. For a customer, each of its links is shown.
+
+  tidegate links show 203.0.113.4/30
+  tidegate links show uni-a`, cli.ExactArgs("LINK|CUSTOMER"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			r, err := c.Links.GetLink(ctx, &pb.GetLinkRequest{Link: args[0]})
+			prefixes, err := linksNamedBy(ctx, c, args[0])
 			if err != nil {
 				return err
 			}
-			return p.LinkRecord(r)
+			return a.ForEachID(p, prefixes, func(prefix string) error {
+				r, err := c.Links.GetLink(ctx, &pb.GetLinkRequest{Link: prefix})
+				if err != nil {
+					return err
+				}
+				return p.LinkRecord(r)
+			})
 		})
+}
+
+// linksNamedBy returns the prefixes of the links of the customer that name denotes. If name is an
+// address or a prefix, even a mistyped one, it returns just name.
+func linksNamedBy(ctx context.Context, c *client.Client, name string) ([]string, error) {
+	if _, err := spelling.Prefix(name); err == nil || regexp.MustCompile(`^(\d+\.\d+\.|[[:xdigit:]]{4}:)`).MatchString(name) {
+		return []string{name}, nil
+	}
+	links, err := c.LinksOf(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	if len(links) == 0 {
+		return nil, &client.NotFoundError{Text: fmt.Sprintf("customer %q has no links", name)}
+	}
+	var prefixes []string
+	for _, l := range links {
+		prefixes = append(prefixes, l.GetPrefix())
+	}
+	return prefixes, nil
 }
 
 func linksPlanCommand(a *cli.App) *cobra.Command {

@@ -23,8 +23,8 @@ approves it. ID is a mitigation ID (M17) or the ID of another request (A3).
 
   tidegate approval list                                  list pending requests
   tidegate approval show M17                              preview the effect of approving it
-  tidegate approval approve M17 --reason "seen, agreed"   needs an approver or admin certificate
-  tidegate approval reject A3 --reason "wrong customer"`
+  tidegate approval approve M17 --reason "seen, agreed"   needs the role approver or admin
+  tidegate approval reject A3 --reason "wrong customer"   an operator can reject only their own request`
 
 // ApprovalCommand returns the command "tidegate approval".
 func ApprovalCommand(a *cli.App) *cobra.Command {
@@ -100,7 +100,7 @@ func approvalApproveCommand(a *cli.App) *cobra.Command {
 
 func approvalRejectCommand(a *cli.App) *cobra.Command {
 	var w cli.WriteFlags
-	cmd := a.NewClientCommand("reject ID --reason TEXT", "reject a pending request", "", cli.ExactArgs("ID"),
+	cmd := a.NewClientCommand("reject ID --reason TEXT", "reject a pending request, or cancel your own", "", cli.ExactArgs("ID"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			reason, err := w.RequireReason()
 			if err != nil {

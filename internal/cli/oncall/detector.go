@@ -113,7 +113,7 @@ func detectorTrialCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return p.ObserveModeResults(trial)
+			return p.ObserveModeResults(trial, len(args) > 0)
 		})
 	cmd.Flags().StringVar(&since, "since", "", "count incidents in this period, e.g. 7d (default 30d)")
 	cmd.Flags().Uint32Var(&req.Limit, "limit", api.MaxListed, "list at most this many customers")

@@ -78,6 +78,9 @@ func (p *Printer) Approval(r *pb.GetApprovalResponse) error {
 	}
 	p.printListField("impact", impact.SummaryLines(r.GetImpact(), r.GetMitigation()), maxShownRules)
 	p.printApprovalDetails(a)
+	if r.GetOwn() && r.GetMayReject() {
+		p.printField("yours", "another person must approve it; to cancel it: tidegate approval reject "+a.GetId()+" --reason TEXT")
+	}
 	p.Sentence("\nApproving it now would do this:")
 	if a.GetKind() != "apply" || showsReasonCode(r.GetVerdict().GetKind()) {
 		// For an apply, the plan below already describes a successful outcome.

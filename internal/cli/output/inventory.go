@@ -185,8 +185,8 @@ func (p *Printer) printDocumentTable(t *table, pages iter.Seq2[*pb.ListDocuments
 	return nil
 }
 
-// Customer prints one customer.
-func (p *Printer) Customer(r *pb.GetDocumentResponse) error {
+// Customer prints one customer. The table format lists its links with their measured states.
+func (p *Printer) Customer(r *pb.GetDocumentResponse, links []*pb.LinkRecord) error {
 	if done, err := p.printIfStructured(r); done {
 		return err
 	}
@@ -207,11 +207,12 @@ func (p *Printer) Customer(r *pb.GetDocumentResponse) error {
 	}
 	p.printMitigationSettings(c)
 	p.printListField("services", describeServices(c), 0)
-	if len(c.GetLinks()) > 0 {
+	if len(links) > 0 {
 		p.Sentence("")
 		t := &table{head: []string{"LINK", "PE", "INTERFACE", "BLOCK", "STATE"}, truncatable: []string{"BLOCK", "INTERFACE", "PE"}}
-		for _, l := range c.GetLinks() {
-			t.add(plainCells(l.GetPrefix(), orDash(l.GetPe()), orDash(l.GetInterface()), orDash(l.GetBlock()), orDash(l.GetState()))...)
+		for _, l := range links {
+			row := plainCells(l.GetPrefix(), orDash(l.GetPe()), orDash(l.GetInterface()), orDash(l.GetBlock()))
+			t.add(append(row, cell{linkUseName(l.GetUse()), linkUseStyle(l.GetUse())})...)
 		}
 		p.printTable(t)
 	}

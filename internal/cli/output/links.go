@@ -222,14 +222,20 @@ func (p *Printer) Links(pages iter.Seq2[*pb.ListLinksResponse, error]) error {
 		for _, l := range r.GetLinks() {
 			state := cell{linkUseName(l.GetUse()), linkUseStyle(l.GetUse())}
 			if l.GetAgreed() != "" && l.GetUse() == pb.LinkUse_LINK_USE_AGREED {
-				state.text = "until " + l.GetAgreed()
+				state.text = "agreed until " + l.GetAgreed()
 			}
-			letter := "-"
-			if l.GetLastLetter() != nil {
+			letter := l.GetUnsentLetter()
+			if letter != "" {
+				t.optional = []string{"BLOCK", "SINCE"} // An unsent email must show on a narrow terminal.
+			} else if l.GetLastLetter() != nil {
 				letter = l.GetLastLetter().AsTime().Format(time.DateOnly)
 			}
+			since := l.GetSince()
+			if l.GetSinceOrEarlier() {
+				since = "≤" + since
+			}
 			t.add(cell{l.GetPrefix(), bold}, cell{text: orDash(cmp.Or(l.GetCustomerName(), l.GetCustomer()))}, cell{text: orDash(l.GetBlock())}, state,
-				cell{text: orDash(l.GetSince())}, cell{text: orDash(linkRate(l))}, cell{text: firstAndCount(l.GetServices())}, cell{text: letter})
+				cell{text: orDash(since)}, cell{text: orDash(linkRate(l))}, cell{text: firstAndCount(l.GetServices())}, cell{text: orDash(letter)})
 		}
 		p.flushRows(t)
 		last = r
@@ -269,6 +275,9 @@ func (p *Printer) LinkRecord(r *pb.GetLinkResponse) error {
 	if l.GetSince() != "" {
 		state += " since " + l.GetSince()
 	}
+	if l.GetSinceOrEarlier() {
+		state += " or earlier"
+	}
 	p.printStyledField("state", cell{state, linkUseStyle(l.GetUse())})
 	p.printField("sent last", l.GetLastSent())
 	p.printField("sends", linkRate(l))
@@ -284,6 +293,9 @@ func (p *Printer) LinkRecord(r *pb.GetLinkResponse) error {
 	p.printListField("attacked", attacks, maxBriefLines)
 	if l.GetLetters() > 0 {
 		p.printField("emails", fmt.Sprintf("%d, the last on %s", l.GetLetters(), l.GetLastLetter().AsTime().Format(time.DateOnly)))
+	}
+	if status := l.GetUnsentLetter(); status != "" {
+		p.printStyledField("last email", cell{status + ", not sent", yellow})
 	}
 	if plan := r.GetPlan(); plan != nil {
 		p.printField("owner", plan.GetOwner())
@@ -365,7 +377,16 @@ func (p *Printer) LinkEmails(r *pb.NotifyLinksResponse, preview bool) error {
 	if n := len(r.GetLetters()); preview && n > 0 {
 		l := r.GetLetters()[0]
 		p.Sentence("\nThe email to %s:\n\nTo: %s\nSubject: %s\n\n%s", l.GetCustomer(), strings.Join(l.GetTo(), ", "), l.GetSubject(), strings.TrimSpace(l.GetText()))
-		p.Sentence("\nNothing was sent. To send %s add --send --reason \"…\".", format.Plural(n, "email"))
+	}
+	switch emails := format.Plural(len(r.GetLetters()), "email"); {
+	case r.GetProblem() != "":
+		p.Sentence("")
+		p.printWrapped(yellow, "Nothing was sent, and --send would fail: %s.", r.GetProblem())
+	case len(r.GetLetters()) == 0:
+	case preview:
+		p.Sentence("\nNothing was sent. To send %s add --send --reason \"…\".", emails)
+	default:
+		p.Sentence("\nQueued %s for sending. To see the result: tidegate links list", emails)
 	}
 	if !preview {
 		p.printWriteInfo(r.GetWrite())

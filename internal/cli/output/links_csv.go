@@ -15,7 +15,7 @@ import (
 func linkCSVHeader() []string {
 	return []string{
 		"link", "customer", "name", "interface", "block", "due", "state", "since", "last_sent", "bits_per_second", "services", "agreed", "owner",
-		"clean_days", "letters", "last_letter", "note",
+		"clean_days", "letters", "last_letter", "note", "since_or_earlier", "unsent_letter",
 	}
 }
 
@@ -57,7 +57,7 @@ func linkCSVRow(l *pb.LinkRecord) []string {
 	out := []string{
 		l.GetPrefix(), l.GetCustomer(), l.GetCustomerName(), strings.TrimSpace(l.GetPe() + " " + l.GetInterface()), l.GetBlock(), l.GetDue(), linkUseName(l.GetUse()), l.GetSince(),
 		l.GetLastSent(), fmt.Sprintf("%.0f", l.GetBitsPerSecond()), strings.Join(l.GetServices(), ", "), l.GetAgreed(), l.GetOwner(),
-		fmt.Sprint(l.GetCleanDays()), fmt.Sprint(l.GetLetters()), letter, l.GetNote(),
+		fmt.Sprint(l.GetCleanDays()), fmt.Sprint(l.GetLetters()), letter, l.GetNote(), fmt.Sprint(l.GetSinceOrEarlier()), l.GetUnsentLetter(),
 	}
 	for i := range out {
 		out[i] = display.SpreadsheetCell(out[i])

@@ -75,16 +75,16 @@ func linkGoldenCases() map[string]func(p *Printer) error {
 // empty list must still have a header, and a failed page must be an error.
 func TestLinksCSV(t *testing.T) {
 	t.Parallel()
-	const head = "\ufefflink;customer;name;interface;block;due;state;since;last_sent;bits_per_second;services;agreed;owner;clean_days;letters;last_letter;note\r\n"
+	const head = "\ufefflink;customer;name;interface;block;due;state;since;last_sent;bits_per_second;services;agreed;owner;clean_days;letters;last_letter;note;since_or_earlier;unsent_letter\r\n"
 	var b bytes.Buffer
 	if err := (&Printer{W: &b}).LinksCSV(singlePage(&pb.ListLinksResponse{Links: sampleLinks()}), ';'); err != nil {
 		t.Fatal(err)
 	}
 	want := head +
-		"198.51.100.48/31;lab-c;Laboratory C;pe2 xe-0/0/8;links-4;2026-11-23;sending;2026-10-02;2026-11-22;412000000;tcp/443, udp/53, from udp/4500;;ann;0;3;2026-11-20;\r\n" +
-		`203.0.113.4/30;uni-a;"'=HYPERLINK(""http://x.example"",""Universität A"")";pe1 1/1/1;links-7;2027-01-31;agreed;2026-11-02;2026-11-22;3100000;udp/53;2027-01-15;;0;1;2026-11-04;` + "\r\n" +
-		"2001:db8:f2::2/127;school-b;;;;;clean;2026-11-12;;0;;;;11;0;;\r\n" +
-		"198.51.100.98/31;;;;;;unknown;;;0;;;;0;0;;exporter_silent\r\n"
+		"198.51.100.48/31;lab-c;Laboratory C;pe2 xe-0/0/8;links-4;2026-11-23;sending;2026-10-02;2026-11-22;412000000;tcp/443, udp/53, from udp/4500;;ann;0;3;2026-11-20;;false;\r\n" +
+		`203.0.113.4/30;uni-a;"'=HYPERLINK(""http://x.example"",""Universität A"")";pe1 1/1/1;links-7;2027-01-31;agreed;2026-11-02;2026-11-22;3100000;udp/53;2027-01-15;;0;1;2026-11-04;;false;` + "\r\n" +
+		"2001:db8:f2::2/127;school-b;;;;;clean;2026-11-12;;0;;;;11;0;;;false;\r\n" +
+		"198.51.100.98/31;;;;;;unknown;;;0;;;;0;0;;exporter_silent;false;\r\n"
 	if diff := cmp.Diff(want, b.String()); diff != "" {
 		t.Errorf("LinksCSV() (-want +got):\n%s", diff)
 	}
@@ -120,5 +120,19 @@ func TestDescribeDueDate(t *testing.T) {
 		if got := p.describeDueDate(day); !strings.EqualFold(got, want) {
 			t.Errorf("describeDueDate(%q) = %q, want %q", day, got, want)
 		}
+	}
+}
+
+// TestPreviewSaysThatEmailsCannotBeSent checks that a preview gives the problem instead of the
+// advice to add --send.
+func TestPreviewSaysThatEmailsCannotBeSent(t *testing.T) {
+	t.Parallel()
+	var b bytes.Buffer
+	r := &pb.NotifyLinksResponse{Letters: []*pb.LinkLetter{{Customer: "uni-a"}}, Problem: "no mail"}
+	if err := (&Printer{W: &b, Format: Table}).LinkEmails(r, true); err != nil {
+		t.Fatal(err)
+	}
+	if got := b.String(); !strings.Contains(got, "--send would fail: no mail") || strings.Contains(got, "add --send") {
+		t.Errorf("LinkEmails() printed\n%s\nwant the problem, and no advice to send", got)
 	}
 }

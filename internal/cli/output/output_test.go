@@ -292,7 +292,10 @@ func goldenCases() map[string]func(p *Printer) error {
 		"customers": func(p *Printer) error {
 			return p.Customers(singlePage(&pb.ListDocumentsResponse{Documents: documents, Read: read}))
 		},
-		"customer": func(p *Printer) error { return p.Customer(&pb.GetDocumentResponse{Document: document, Read: read}) },
+		"customer": func(p *Printer) error {
+			links := []*pb.LinkRecord{{Prefix: "203.0.113.4/30", Pe: "pe1", Interface: "xe-0/0/1", Block: "links-1", Use: pb.LinkUse_LINK_USE_SENDING}}
+			return p.Customer(&pb.GetDocumentResponse{Document: document, Read: read}, links)
+		},
 		"documents": func(p *Printer) error {
 			return p.Documents(&pb.ListDocumentsResponse{Documents: documents, Read: read})
 		},
@@ -419,7 +422,7 @@ func goldenCases() map[string]func(p *Printer) error {
 		"customer-manual": func(p *Printer) error {
 			return p.Customer(&pb.GetDocumentResponse{Read: read, Document: &pb.Document{Document: &pb.Document_Customer{Customer: &pb.Customer{
 				Id: "uni-a", Official: []string{"203.0.113.0/24"}, MaxRules: 40, Mitigation: "manual", ManualVectors: []string{"syn_flood"},
-			}}}})
+			}}}}, nil)
 		},
 		"cluster-leaderless": func(p *Printer) error {
 			return p.Cluster(&pb.StatusResponse{Cluster: "demo", Term: 5, Read: old})

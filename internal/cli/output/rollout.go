@@ -7,28 +7,38 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// ObserveModeResults prints each customer's incident counts from the trial period in observe mode, followed by
-// the summary that Printer.GoLiveReadiness prints.
-func (p *Printer) ObserveModeResults(r *pb.GetTrialResponse) error {
+// ObserveModeResults prints the summary of a trial in observe mode, and then the incident counts of
+// each customer. Unless all is true or the output is wide, it omits customers without incidents.
+func (p *Printer) ObserveModeResults(r *pb.GetTrialResponse, all bool) error {
 	if done, err := p.printIfStructured(r); done {
 		return err
 	}
 	t := &table{head: []string{"CUSTOMER", "MODE", "STATE", "CAPACITY", "ATTACKS", "ON LINKS", "FALSE ALARMS", "HARMLESS"}, emptyText: "No customers to list."}
+	quiet := 0
 	for _, customer := range r.GetCustomers() {
 		c := customer.GetDetection()
 		n := customer.GetTally()
+		if !all && !p.Wide && n.GetAttacks()+n.GetOnProtected()+n.GetFalseAlarms()+n.GetHarmless() == 0 {
+			quiet++
+			continue
+		}
 		row := []cell{{c.GetCustomer(), bold}, modeCell(c.GetObserve()), {c.GetState(), detectionStyle(c.GetState())}}
 		figures := plainCells(orDash(format.RateIfKnown(c.GetCapacityBitsPerSecond())),
 			fmt.Sprint(n.GetAttacks()), fmt.Sprint(n.GetOnProtected()), fmt.Sprint(n.GetFalseAlarms()), fmt.Sprint(n.GetHarmless()))
 		t.add(append(row, figures...)...)
 	}
-	p.printTable(t)
-	if shown := len(r.GetCustomers()); shown < int(r.GetTotal()) {
-		p.Sentence("%d of %d customers are listed. --offset shows others.", shown, r.GetTotal())
-	}
-	p.Sentence("")
 	p.GoLiveReadiness(r)
 	p.printAdviceList("No automatic remedy:", r.GetNoRemedy())
+	p.Sentence("")
+	if quiet == 0 || quiet < len(r.GetCustomers()) {
+		p.printTable(t)
+	}
+	if quiet > 0 {
+		p.Sentence("Not listed: %s without incidents (-o wide prints all).", format.Plural(quiet, "customer"))
+	}
+	if shown := len(r.GetCustomers()); shown < int(r.GetTotal()) {
+		p.Sentence("This covers %d of %d customers. --offset shows others.", shown, r.GetTotal())
+	}
 	p.warnIfStale(r.GetRead())
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"math/rand/v2"
 	"net/netip"
 	"path/filepath"
@@ -24,13 +25,16 @@ import (
 	"github.com/tidegate/tidegate/internal/config/spelling"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/lab/sim"
+	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/internal/lib/sleep"
+	"github.com/tidegate/tidegate/internal/traffic/signature"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const drillStartLong = `Simulates a reflection attack on a customer's address, runs the detector on the simulated flows, and
 reports the attack to your cluster as a drill. Your policies evaluate it. It then opens an incident
 that pages your staff, ends after three minutes, and is listed in reports but not counted.
+The flood grows with the customer's detection thresholds.
 
 No packets are sent and no rule is announced. Your collectors' baselines, real attacks and customers
 are not affected. Like a collector, the command reports with a detector's certificate.
@@ -46,6 +50,11 @@ const (
 	drillAttackSeconds = 40
 	// drillSamplingRate is a sampling rate that is common on edge routers.
 	drillSamplingRate = 1000
+	// drillMargin is the factor by which the flood exceeds a raised detection threshold.
+	drillMargin = 2
+	// maxDrillScale limits the factor by which the simulated traffic is scaled, so that the sampling
+	// rate stays below the highest that the decoder accepts. The flood then has about 40 Tbit/s.
+	maxDrillScale = 16_000
 	// drillPollInterval is how long the command waits before each look for the incident. Incidents are
 	// updated every second, and until then that of an ongoing drill shows the previous verdict.
 	drillPollInterval = 2 * time.Second
@@ -96,6 +105,10 @@ func detectSimulatedAttack(ctx context.Context, a *cli.App, target netip.Prefix)
 	if err != nil {
 		return nil, err
 	}
+	scale, owned := drillScale(cfg.Documents, target.Addr())
+	if !owned {
+		return nil, &client.UsageError{Text: fmt.Sprintf("%s belongs to no customer; give an address of a customer (tidegate customer list)", target.Addr())}
+	}
 	var last *pb.Signal
 	cfg.Judged = func(signal *pb.Signal, _ *pb.Verdict) {
 		if len(signal.GetSignatures()) > 0 {
@@ -113,7 +126,9 @@ func detectSimulatedAttack(ctx context.Context, a *cli.App, target netip.Prefix)
 	router := sim.RouterAddress(0)
 	for range drillLearningSeconds + drillAttackSeconds {
 		for _, sample := range sim.Sample(random, target, drillSamplingRate, 1, streamsAt(now)...) {
-			if err := pipeline.ProcessDatagram(router, now, sim.SFlowDatagram(router, drillSamplingRate, 1, sim.SampleFrame(sample))); err != nil {
+			// Reporting a sparser sampling rate scales the traffic without more samples to process.
+			datagram := sim.SFlowDatagram(router, scale*drillSamplingRate, 1, sim.SampleFrame(sample))
+			if err := pipeline.ProcessDatagram(router, now, datagram); err != nil {
 				return nil, fmt.Errorf("cannot decode a simulated flow: %w", err)
 			}
 		}
@@ -123,9 +138,45 @@ func detectSimulatedAttack(ctx context.Context, a *cli.App, target netip.Prefix)
 		}
 	}
 	if last == nil {
-		return nil, &client.UsageError{Text: fmt.Sprintf("the detector found no attack on %s; give an address of a customer (tidegate customer list)", target.Addr())}
+		return nil, &client.UsageError{Text: fmt.Sprintf("the detector ignored a simulated flood of %s on %s; "+
+			"check the thresholds and trusted sources under detection in the customer's document", format.Rate(float64(scale)*drillFloodRate().Bits), target.Addr())}
 	}
 	return last, nil
+}
+
+// drillFloodRate returns the rate of the simulated flood before it is scaled.
+func drillFloodRate() signature.Rate {
+	flood := sim.ReflectionFlood()
+	meanSize := float64(flood.Size[0][0]+flood.Size[0][1]) / 2
+	return signature.Rate{Bits: flood.PPS * meanSize * 8, Packets: flood.PPS}
+}
+
+// drillScale returns the factor by which the simulated traffic must grow for the flood to exceed
+// the detection thresholds that the documents set for target. It reports whether a customer has
+// that address.
+func drillScale(documents []*pb.Document, target netip.Addr) (scale int, owned bool) {
+	contains := func(text string) bool {
+		p, err := netip.ParsePrefix(text)
+		return err == nil && p.Contains(target)
+	}
+	var threshold signature.Rate
+	for _, d := range documents {
+		settings := d.GetDetector().GetDetection()
+		c := d.GetCustomer()
+		onLink := slices.ContainsFunc(c.GetLinks(), func(l *pb.Link) bool { return contains(l.GetPrefix()) })
+		if onLink || slices.ContainsFunc(c.GetOfficial(), contains) {
+			owned = true
+			settings = c.GetDetection()
+		}
+		// The cluster has validated the rates, so an error means that a threshold is not set.
+		bits, _ := spelling.Measured(settings.GetMinRate(), spelling.Bits)
+		packets, _ := spelling.Measured(settings.GetMinPackets(), spelling.Packets)
+		threshold = signature.Rate{Bits: max(threshold.Bits, bits), Packets: max(threshold.Packets, packets)}
+	}
+	// Traffic that reaches either threshold is an attack.
+	flood := drillFloodRate()
+	needed := drillMargin * min(threshold.Bits/flood.Bits, threshold.Packets/flood.Packets)
+	return int(min(max(math.Ceil(needed), 1), maxDrillScale)), owned
 }
 
 // reportDrill marks the signal as a drill, and reports it with the detector certificate in dir.

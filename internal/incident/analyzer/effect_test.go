@@ -291,7 +291,7 @@ func TestAnalyzerEstimatesRuleEffectFromFlowSamples(t *testing.T) {
 		{"stopped", func(w *testLeader) {
 			begin(w, reflection)
 			w.startMitigation(host, chargen, discard)
-		}, estimates{2.59, 1, 0, 0, 0}, "", incident.Held, false, "M1 lets nothing through (estimate)"},
+		}, estimates{2.59, 1, 0, 0, 0}, "", incident.Held, false, "M1 lets none of the attack through (estimate)"},
 		{"a full rate limit starves a small service", func(w *testLeader) {
 			begin(w, answers)
 			w.startMitigation(host, "proto udp sport 53", limit(50))
@@ -308,7 +308,7 @@ func TestAnalyzerEstimatesRuleEffectFromFlowSamples(t *testing.T) {
 			begin(w, reflection)
 			w.startMitigation("203.0.113.0/24", "proto udp", limit(100))
 			w.startMitigation(host, chargen, discard)
-		}, estimates{2.59, 1, 0, 0, 0}, "", incident.Held, false, "lets nothing through"},
+		}, estimates{2.59, 1, 0, 0, 0}, "", incident.Held, false, "lets none of the attack through"},
 		{"small packets are weighted by packet rate", func(w *testLeader) {
 			begin(w, reflection, resets)
 			w.startMitigation(host, chargen, discard)
@@ -324,7 +324,7 @@ func TestAnalyzerEstimatesRuleEffectFromFlowSamples(t *testing.T) {
 			begin(w, reflection)
 			w.startMitigation(host, chargen, discard)
 			w.setForwardingStatus(flow.Dropped)
-		}, estimates{2.59, 1, 0, 0, 0}, "", incident.Held, false, "lets nothing through"},
+		}, estimates{2.59, 1, 0, 0, 0}, "", incident.Held, false, "lets none of the attack through"},
 		{"forwarding status is forwarded", func(w *testLeader) {
 			begin(w, reflection)
 			w.startMitigation(host, chargen, discard)

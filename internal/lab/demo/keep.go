@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/tidegate/tidegate/api/auth"
+	"github.com/tidegate/tidegate/internal/lib/sleep"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -38,11 +39,14 @@ and press the button for the request. Then send the request to the simulated pro
   tidegate upstream show
   tidegate upstream request %[6]s -o json > %[7]s
 
+Clinic E is attacked at the same time. It permits no automatic rules, so its incident has a prepared
+rule, which one button starts.
+
 Metrics: http://%s/metrics   Logs: %s
 A process that you kill is not restarted. Ctrl-C stops everything and removes the files.
 `
 
-// keepRunning starts two more attacks, adds the second transit circuit, prints how to use the
+// keepRunning starts more attacks, adds the second transit circuit, prints how to use the
 // cluster, and blocks until ctx is done.
 func (d *demo) keepRunning(ctx context.Context) error {
 	link, err := d.operator.Desk.CreateLink(ctx, &pb.CreateLinkRequest{})
@@ -56,6 +60,10 @@ func (d *demo) keepRunning(ctx context.Context) error {
 	}
 	fmt.Fprintf(d.screen.w, keepText, link.GetUrl(), strings.Join(d.lab.apiAddresses(), ","), d.lab.tlsDir(auth.Admin), d.lab.tlsDir(auth.Detector),
 		floodDelay, circuitName, d.circuit.inbox, d.lab.members[0].HTTP, filepath.Join(d.lab.dir, "*.log"))
+	// The detector first learns the normal traffic of the customer that was just added.
+	if sleep.For(ctx, floodDelay) == nil {
+		d.exporter.addServices(clinicAttack())
+	}
 	<-ctx.Done()
 	if cause := context.Cause(ctx); !errors.Is(cause, context.Canceled) {
 		return cause

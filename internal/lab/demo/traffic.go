@@ -17,6 +17,7 @@ const (
 	webServer   = "192.0.2.44/32"
 	surveyHost  = "192.0.2.99/32"
 	collegeWeb  = "198.18.0.80/32"
+	clinicWeb   = "198.18.1.80/32"
 	collegeLink = "198.51.100.7/32"
 )
 
@@ -68,6 +69,7 @@ func otherTraffic() []service {
 	return []service{
 		newService("HTTPS to the school", schoolLink, tcpConnections(4000, values{{443}}, nil)),
 		newService("HTTPS to the web server", webServer, tcpConnections(8000, nil, values{{443}}), handshakes),
+		newService("HTTPS to the clinic", clinicWeb, tcpConnections(2000, nil, values{{443}})),
 	}
 }
 
@@ -108,6 +110,12 @@ func laterAttacks() []service {
 		newService("SYN flood", webServer, sim.Stream{PPS: 120e3, Protocol: tcp, To: values{{443}}, Size: values{{40}}, Flags: values{{syn}}}),
 		newService("NTP amplification", schoolLink, sim.Stream{PPS: 80e3, Protocol: udp, From: values{{123}}, Size: values{{468}}, Crowd: 4, Sources: 1500}),
 	}
+}
+
+// clinicAttack returns an attack on a customer that permits only manual mitigations, so that the
+// detector's rule is prepared for an operator.
+func clinicAttack() service {
+	return newService("SSDP amplification", clinicWeb, sim.Stream{PPS: 200e3, Protocol: udp, From: values{{1900}}, Size: values{{280, 420}}, Crowd: 8, Sources: 2500})
 }
 
 // collegeTraffic returns the legitimate traffic on the second transit circuit.

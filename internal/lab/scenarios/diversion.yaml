@@ -66,9 +66,9 @@ timeline:
         id: customer2
         official: [198.51.100.0/24, "2001:db8:100::/48"]
         links:
-          - {prefix: 192.0.2.2/31, pe: edge2, interface: eth2, block: links, state: clean}
-          - {prefix: "2001:db8:ffff::2/127", pe: edge2, interface: eth2, block: links, state: clean}
-          - {prefix: 198.51.100.4/30, pe: edge2, interface: eth2, state: in-use}
+          - {prefix: 192.0.2.2/31, pe: edge2, interface: eth2, block: links}
+          - {prefix: "2001:db8:ffff::2/127", pe: edge2, interface: eth2, block: links}
+          - {prefix: 198.51.100.4/30, pe: edge2, interface: eth2}
   - at: 13s
     call:
       name: divert-the-neighbour

@@ -11,8 +11,8 @@ documents: |
   name: Customer 1, whose office leaves through NAT on the link
   official: [203.0.113.0/24, "2001:db8:113::/48"]
   links:
-    - {prefix: 192.0.2.0/31, pe: edge1, interface: eth2, block: links, state: in-use}
-    - {prefix: "2001:db8:ffff::/127", pe: edge1, interface: eth2, block: links, state: clean}
+    - {prefix: 192.0.2.0/31, pe: edge1, interface: eth2, block: links}
+    - {prefix: "2001:db8:ffff::/127", pe: edge1, interface: eth2, block: links}
   contacts: [noc@customer1.example]
   capacity: 10Mbps
   ---

@@ -16,8 +16,8 @@ documents: |
   id: customer1
   official: [203.0.113.0/24, "2001:db8:113::/48"]
   links:
-    - {prefix: 192.0.2.0/31, pe: edge1, interface: eth2, block: links, state: in-use}
-    - {prefix: "2001:db8:ffff::/127", pe: edge1, interface: eth2, block: links, state: clean}
+    - {prefix: 192.0.2.0/31, pe: edge1, interface: eth2, block: links}
+    - {prefix: "2001:db8:ffff::/127", pe: edge1, interface: eth2, block: links}
   services: [{prefixes: [203.0.113.10/32], protocol: tcp}]
   ---
   kind: Policy

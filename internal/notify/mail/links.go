@@ -52,6 +52,8 @@ type Link struct {
 	// Since is the date on which the link started to send or, if it no longer sends, the date on
 	// which it stopped.
 	Since string
+	// OrEarlier is true if that may have happened before Since, on days that were not evaluated.
+	OrEarlier bool
 	// Opens lists the services to which the link opens connections, such as "tcp/443".
 	Opens []string
 	// Serves lists the services that run on the link's address, such as "udp/4500".
@@ -84,6 +86,7 @@ func linkMailData(s *policy.State, c *inventory.Customer, kind string) LinkMail 
 			continue
 		}
 		one := Link{Prefix: l.Prefix.String(), At: cleanLine(l.Document.PE+" "+l.Document.Interface, maxName), Since: l.Finding.Since.String()}
+		one.OrEarlier = s.Ledger().MayHaveBegunEarlier(l.Record, l.Finding)
 		if sends {
 			one.Rate, one.Day = format.Rate(float64(l.Finding.Last.Bytes)*8/(24*time.Hour).Seconds()), l.Finding.Last.Day.String()
 			one.Basis = l.Finding.Last.Basis

@@ -178,7 +178,28 @@ func TestLinkMailUsesLowerBoundAndPastTense(t *testing.T) {
 	}
 	l, _ := w.State().Link(link)
 	body := texts.RenderLinkMail(w.State(), l.Customer, record.LetterFirst, slog.New(slog.DiscardHandler)).Body
-	if !strings.Contains(body, "at least 20kbps") || !strings.Contains(body, "its link on "+day.String()) || strings.Contains(body, "sends") {
-		t.Errorf("body:\n%s\nwant it to contain \"at least 20kbps\" and \"its link on %s\", but not \"sends\"", body, day)
+	if !strings.Contains(body, "at least 20kbps") || !strings.Contains(body, day.String()+" or earlier") || !strings.Contains(body, "its link on "+day.String()) || strings.Contains(body, "sends") {
+		t.Errorf("body:\n%s\nwant it to contain \"at least 20kbps\", \"or earlier\" and \"its link on %s\", but not \"sends\"", body, day)
+	}
+}
+
+// TestOnlyLinkUsageSendsNoEmailAboutAttacks checks that a Sender that is restricted to link usage
+// sends the requested email, but none about an attack on the link.
+func TestOnlyLinkUsageSendsNoEmailAboutAttacks(t *testing.T) {
+	t.Parallel()
+	w := newSendingLinkFixture(t, func(c *inventory.Customer) { c.Mail = inventory.Mail{To: []string{noc}} })
+	w.write(&decide.MailedRequest{Attack: links.Attack{Link: netip.MustParsePrefix("198.51.100.48/31"), Began: w.State().At()}})
+	if queued := slices.Collect(w.State().QueuedLetters()); len(queued) != 2 {
+		t.Fatalf("queued emails = %v, want one about usage and one about the attack", queued)
+	}
+	s := &fakeSMTPServer{}
+	sender := w.newSender("n1", s, "127.0.0.1:25")
+	sender.cfg.OnlyLinkUsage = true
+	sender.processDueMails(t.Context())
+	if len(s.mails) != 1 || !strings.Contains(s.mails[0].Header.Get("Subject"), "sends traffic") {
+		t.Errorf("sent %d emails, want only the one about usage", len(s.mails))
+	}
+	if sender.cfg.sends(&customerMail{}) {
+		t.Error("sends(email about a mitigation) = true, want false")
 	}
 }

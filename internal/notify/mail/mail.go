@@ -77,6 +77,15 @@ type Config struct {
 	Texts *Texts
 	// Zone is the time zone of quiet hours and of the times in emails.
 	Zone *time.Location
+	// OnlyLinkUsage restricts a Sender to the emails about the use of link addresses, which an
+	// operator requests. It drops the emails about attacks as if there were no server.
+	OnlyLinkUsage bool
+}
+
+// sends reports whether the configuration provides a server for the email l.
+func (c *Config) sends(l *customerMail) bool {
+	isAboutLinkUsage := l.link != nil && l.link.Kind != record.LetterAttack
+	return c.Server != "" && (isAboutLinkUsage || !c.OnlyLinkUsage)
 }
 
 // Cluster provides the pending notices and records their outcomes. *controller.Controller
@@ -161,7 +170,7 @@ func (p backoff) next(now time.Time, err error) backoff {
 func (s *Sender) Run(ctx context.Context) error {
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
-	if s.cfg.Server != "" && s.deps.Unreached != nil {
+	if s.cfg.Server != "" && !s.cfg.OnlyLinkUsage && s.deps.Unreached != nil {
 		watcher.Go(func() { s.watchRuleDelivery(ctx) })
 	}
 	if s.deps.Attacks != nil {
@@ -241,11 +250,11 @@ func (s *Sender) partitionDueMails(st *policy.State) (ended []mailOutcome, open 
 			ended = append(ended, l.failedOutcome("the email was outdated when it became due"))
 		case l.to == "":
 			ended = append(ended, mailOutcome{Mailed: record.Mailed{Notices: l.noticeKeys()}})
-		case s.cfg.Server == "" && l.link != nil:
+		case !s.cfg.sends(l) && l.link != nil:
 			if old > l.maxWaitForServer() {
 				ended = append(ended, l.failedOutcome("the leader has no mail server"))
 			}
-		case s.cfg.Server == "":
+		case !s.cfg.sends(l):
 			keys := slices.DeleteFunc(l.noticeKeys(), func(k record.NoticeKey) bool { return dropped[k] })
 			if old <= l.maxWaitForServer() || len(keys) == 0 {
 				continue

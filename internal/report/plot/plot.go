@@ -204,6 +204,10 @@ func (c Curve) drawWith(shapes string) template.HTML {
 		if x < 0 || x > 100 {
 			continue
 		}
+		fmt.Fprintf(&b, `<line class="%s" x1="%.1f%%" x2="%.1f%%" y1="0" y2="84%%"/>`, template.HTMLEscapeString(strings.TrimSpace("mark "+m.Class)), x, x)
+		if m.Text == "" {
+			continue
+		}
 		anchor, dx := "start", 8
 		if x > 50 {
 			anchor, dx = "end", -8
@@ -214,8 +218,7 @@ func (c Curve) drawWith(shapes string) template.HTML {
 			y = 12
 		}
 		last = x
-		fmt.Fprintf(&b, `<line class="%s" x1="%.1f%%" x2="%.1f%%" y1="0" y2="84%%"/><text x="%.1f%%" y="%d" dx="%d" text-anchor="%s">%s</text>`,
-			template.HTMLEscapeString(strings.TrimSpace("mark "+m.Class)), x, x, x, y, dx, anchor, template.HTMLEscapeString(m.Text))
+		fmt.Fprintf(&b, `<text x="%.1f%%" y="%d" dx="%d" text-anchor="%s">%s</text>`, x, y, dx, anchor, template.HTMLEscapeString(m.Text))
 	}
 	c.drawTimeAxis(&b, whole)
 	// Text is escaped above, and the rest consists of numbers.

@@ -335,7 +335,11 @@ type GetApprovalResponse struct {
 	Plan  *Plan         `protobuf:"bytes,5,opt,name=plan,proto3" json:"plan,omitempty"`
 	Read  *ReadInfo     `protobuf:"bytes,6,opt,name=read,proto3" json:"read,omitempty"`
 	// The traffic that the rules added by the approval would match. See PreviewResponse.
-	Impact        *Impact `protobuf:"bytes,7,opt,name=impact,proto3" json:"impact,omitempty"`
+	Impact *Impact `protobuf:"bytes,7,opt,name=impact,proto3" json:"impact,omitempty"`
+	// True if the caller counts as the requester, and so cannot approve the request.
+	Own bool `protobuf:"varint,8,opt,name=own,proto3" json:"own,omitempty"`
+	// True if the caller may reject the request, as an approver or as its requester.
+	MayReject     bool `protobuf:"varint,9,opt,name=may_reject,json=mayReject,proto3" json:"may_reject,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -417,6 +421,20 @@ func (x *GetApprovalResponse) GetImpact() *Impact {
 		return x.Impact
 	}
 	return nil
+}
+
+func (x *GetApprovalResponse) GetOwn() bool {
+	if x != nil {
+		return x.Own
+	}
+	return false
+}
+
+func (x *GetApprovalResponse) GetMayReject() bool {
+	if x != nil {
+		return x.MayReject
+	}
+	return false
 }
 
 type ApproveRequest struct {
@@ -861,7 +879,7 @@ const file_tidegate_v1_approval_proto_rawDesc = "" +
 	"\x12GetApprovalRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
 	"\vwith_impact\x18\x02 \x01(\bR\n" +
-	"withImpact\"\xdf\x02\n" +
+	"withImpact\"\x90\x03\n" +
 	"\x13GetApprovalResponse\x121\n" +
 	"\bapproval\x18\x01 \x01(\v2\x15.tidegate.v1.ApprovalR\bapproval\x127\n" +
 	"\n" +
@@ -871,7 +889,10 @@ const file_tidegate_v1_approval_proto_rawDesc = "" +
 	"\x05after\x18\x04 \x03(\v2\x17.tidegate.v1.MitigationR\x05after\x12%\n" +
 	"\x04plan\x18\x05 \x01(\v2\x11.tidegate.v1.PlanR\x04plan\x12)\n" +
 	"\x04read\x18\x06 \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\x12+\n" +
-	"\x06impact\x18\a \x01(\v2\x13.tidegate.v1.ImpactR\x06impact\"W\n" +
+	"\x06impact\x18\a \x01(\v2\x13.tidegate.v1.ImpactR\x06impact\x12\x10\n" +
+	"\x03own\x18\b \x01(\bR\x03own\x12\x1d\n" +
+	"\n" +
+	"may_reject\x18\t \x01(\bR\tmayReject\"W\n" +
 	"\x0eApproveRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\tR\trequestId\x12\x16\n" +

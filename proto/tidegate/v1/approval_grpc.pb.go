@@ -41,7 +41,7 @@ type ApprovalServiceClient interface {
 	GetApproval(ctx context.Context, in *GetApprovalRequest, opts ...grpc.CallOption) (*GetApprovalResponse, error)
 	// Approve evaluates a pending request against the current state and applies it.
 	Approve(ctx context.Context, in *ApproveRequest, opts ...grpc.CallOption) (*ApproveResponse, error)
-	// Reject refuses a pending request.
+	// Reject refuses a pending request. An operator can use it only to cancel their own request.
 	Reject(ctx context.Context, in *RejectRequest, opts ...grpc.CallOption) (*RejectResponse, error)
 	// BreakGlass applies a pending request without approval. A mitigation that it starts has a
 	// limited lifetime, and all protections, budgets and other safeguards still apply. It refuses to
@@ -122,7 +122,7 @@ type ApprovalServiceServer interface {
 	GetApproval(context.Context, *GetApprovalRequest) (*GetApprovalResponse, error)
 	// Approve evaluates a pending request against the current state and applies it.
 	Approve(context.Context, *ApproveRequest) (*ApproveResponse, error)
-	// Reject refuses a pending request.
+	// Reject refuses a pending request. An operator can use it only to cancel their own request.
 	Reject(context.Context, *RejectRequest) (*RejectResponse, error)
 	// BreakGlass applies a pending request without approval. A mitigation that it starts has a
 	// limited lifetime, and all protections, budgets and other safeguards still apply. It refuses to

@@ -852,7 +852,8 @@ type Link struct {
 	Pe        string                 `protobuf:"bytes,2,opt,name=pe,proto3" json:"pe,omitempty"`
 	Interface string                 `protobuf:"bytes,3,opt,name=interface,proto3" json:"interface,omitempty"`
 	Block     string                 `protobuf:"bytes,4,opt,name=block,proto3" json:"block,omitempty"`
-	// State is in-use, moving, clean or unstated (the default).
+	// State is in-use, moving, clean or unstated (the default). It is stored, but has no effect.
+	// LinkService reports the measured state.
 	State         string `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -125,7 +125,13 @@ type LinkRecord struct {
 	RateBasis string `protobuf:"bytes,19,opt,name=rate_basis,json=rateBasis,proto3" json:"rate_basis,omitempty"`
 	// Recent attacks on the link's addresses, which no rule mitigates. There is one entry per day,
 	// oldest first.
-	Attacks       []*LinkAttack `protobuf:"bytes,20,rep,name=attacks,proto3" json:"attacks,omitempty"`
+	Attacks []*LinkAttack `protobuf:"bytes,20,rep,name=attacks,proto3" json:"attacks,omitempty"`
+	// True if the state may have begun before the day since, because too little is known about the
+	// days before it.
+	SinceOrEarlier bool `protobuf:"varint,21,opt,name=since_or_earlier,json=sinceOrEarlier,proto3" json:"since_or_earlier,omitempty"`
+	// The status of the newest email if it has not been sent: queued or failed. Such an email counts
+	// for neither last_letter nor letters.
+	UnsentLetter  string `protobuf:"bytes,22,opt,name=unsent_letter,json=unsentLetter,proto3" json:"unsent_letter,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -298,6 +304,20 @@ func (x *LinkRecord) GetAttacks() []*LinkAttack {
 		return x.Attacks
 	}
 	return nil
+}
+
+func (x *LinkRecord) GetSinceOrEarlier() bool {
+	if x != nil {
+		return x.SinceOrEarlier
+	}
+	return false
+}
+
+func (x *LinkRecord) GetUnsentLetter() string {
+	if x != nil {
+		return x.UnsentLetter
+	}
+	return ""
 }
 
 // LinkAttack summarizes the attacks on a link that detectors reported on one day.
@@ -1517,8 +1537,10 @@ type NotifyLinksResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Letters []*LinkLetter          `protobuf:"bytes,1,rep,name=letters,proto3" json:"letters,omitempty"`
 	// The customers that receive no email, each with the reason.
-	Without       []string   `protobuf:"bytes,2,rep,name=without,proto3" json:"without,omitempty"`
-	Write         *WriteInfo `protobuf:"bytes,3,opt,name=write,proto3" json:"write,omitempty"`
+	Without []string   `protobuf:"bytes,2,rep,name=without,proto3" json:"without,omitempty"`
+	Write   *WriteInfo `protobuf:"bytes,3,opt,name=write,proto3" json:"write,omitempty"`
+	// In a preview, the reason why the emails cannot be sent, or empty if they can.
+	Problem       string `protobuf:"bytes,4,opt,name=problem,proto3" json:"problem,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1572,6 +1594,13 @@ func (x *NotifyLinksResponse) GetWrite() *WriteInfo {
 		return x.Write
 	}
 	return nil
+}
+
+func (x *NotifyLinksResponse) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
 }
 
 // LinkLetter is an email to a customer about its links.
@@ -1657,7 +1686,7 @@ var File_tidegate_v1_link_proto protoreflect.FileDescriptor
 
 const file_tidegate_v1_link_proto_rawDesc = "" +
 	"\n" +
-	"\x16tidegate/v1/link.proto\x12\vtidegate.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1ctidegate/v1/mitigation.proto\"\xe4\x04\n" +
+	"\x16tidegate/v1/link.proto\x12\vtidegate.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1ctidegate/v1/mitigation.proto\"\xb3\x05\n" +
 	"\n" +
 	"LinkRecord\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\tR\x06prefix\x12\x1a\n" +
@@ -1683,7 +1712,9 @@ const file_tidegate_v1_link_proto_rawDesc = "" +
 	"\x03due\x18\x12 \x01(\tR\x03due\x12\x1d\n" +
 	"\n" +
 	"rate_basis\x18\x13 \x01(\tR\trateBasis\x121\n" +
-	"\aattacks\x18\x14 \x03(\v2\x17.tidegate.v1.LinkAttackR\aattacks\"\xb7\x01\n" +
+	"\aattacks\x18\x14 \x03(\v2\x17.tidegate.v1.LinkAttackR\aattacks\x12(\n" +
+	"\x10since_or_earlier\x18\x15 \x01(\bR\x0esinceOrEarlier\x12#\n" +
+	"\runsent_letter\x18\x16 \x01(\tR\funsentLetter\"\xb7\x01\n" +
 	"\n" +
 	"LinkAttack\x12\x10\n" +
 	"\x03day\x18\x01 \x01(\tR\x03day\x120\n" +
@@ -1779,11 +1810,12 @@ const file_tidegate_v1_link_proto_rawDesc = "" +
 	"\x05block\x18\x04 \x01(\tR\x05block\x12\x18\n" +
 	"\apreview\x18\x05 \x01(\bR\apreview\x12\x14\n" +
 	"\x05limit\x18\x06 \x01(\rR\x05limit\x12\x14\n" +
-	"\x05again\x18\a \x01(\bR\x05again\"\x90\x01\n" +
+	"\x05again\x18\a \x01(\bR\x05again\"\xaa\x01\n" +
 	"\x13NotifyLinksResponse\x121\n" +
 	"\aletters\x18\x01 \x03(\v2\x17.tidegate.v1.LinkLetterR\aletters\x12\x18\n" +
 	"\awithout\x18\x02 \x03(\tR\awithout\x12,\n" +
-	"\x05write\x18\x03 \x01(\v2\x16.tidegate.v1.WriteInfoR\x05write\"z\n" +
+	"\x05write\x18\x03 \x01(\v2\x16.tidegate.v1.WriteInfoR\x05write\x12\x18\n" +
+	"\aproblem\x18\x04 \x01(\tR\aproblem\"z\n" +
 	"\n" +
 	"LinkLetter\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x12\n" +

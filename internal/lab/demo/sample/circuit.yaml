@@ -1,11 +1,19 @@
-# The second transit circuit of "demo --keep", with the one customer behind it. The demo fills in the
-# address and the port of the provider's router.
+# The documents that "demo --keep" adds: a customer whose rules an operator must start, and a second
+# transit circuit with the one customer behind it.
+kind: Customer
+id: clinic-e
+name: Clinic E
+official: [198.18.1.0/24]
+contacts: [it@clinic-e.example]
+capacity: 500Mbps
+mitigation: manual
+---
 kind: Customer
 id: college-d
 name: College D
 official: [198.18.0.0/24]
 links:
-  - {prefix: 198.51.100.6/31, pe: pe2, interface: xe-0/0/9, block: links-1, state: in-use}
+  - {prefix: 198.51.100.6/31, pe: pe2, interface: xe-0/0/9, block: links-1}
 contacts: [noc@college-d.example]
 ---
 kind: Router

@@ -6,9 +6,9 @@ name: University A
 official: [203.0.113.0/24, 2001:db8:a::/48]
 links:
   # Inside the official prefix: the university numbered the link from its own space, and sends all its traffic from it.
-  - {prefix: 203.0.113.4/30, pe: pe1, interface: xe-0/0/1, state: in-use}
-  - {prefix: 198.51.100.0/31, pe: pe2, interface: xe-0/0/7, block: links-1, state: moving}
-  - {prefix: "2001:db8:a:ffff::/127", pe: pe1, interface: xe-0/0/1, state: clean}
+  - {prefix: 203.0.113.4/30, pe: pe1, interface: xe-0/0/1}
+  - {prefix: 198.51.100.0/31, pe: pe2, interface: xe-0/0/7, block: links-1}
+  - {prefix: "2001:db8:a:ffff::/127", pe: pe1, interface: xe-0/0/1}
 contacts: [noc@uni-a.example]
 capacity: 1Gbps
 ---
@@ -18,7 +18,7 @@ name: School B
 within: uni-a
 official: [203.0.113.64/27]
 links:
-  - {prefix: 198.51.100.2/31, pe: pe1, interface: xe-0/0/2, block: links-1, state: in-use}
+  - {prefix: 198.51.100.2/31, pe: pe1, interface: xe-0/0/2, block: links-1}
 contacts: [it@school-b.example]
 ---
 kind: Customer
@@ -26,7 +26,7 @@ id: lab-c
 name: Laboratory C
 official: [192.0.2.0/25, 2001:db8:c::/48]
 links:
-  - {prefix: 198.51.100.4/31, pe: pe2, interface: xe-0/0/8, block: links-1, state: in-use}
+  - {prefix: 198.51.100.4/31, pe: pe2, interface: xe-0/0/8, block: links-1}
 contacts: ["+49 30 5550100"]
 ---
 kind: ProtectedBlock

@@ -9,6 +9,7 @@ import (
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide/internal/decision"
+	"github.com/tidegate/tidegate/policy/ident"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 	"github.com/tidegate/tidegate/policy/record"
@@ -87,10 +88,12 @@ func DecideRevokeSignIns(s *policy.State, r *RevokeSignInsRequest, e policy.Entr
 	}
 }
 
-// TokenRoles returns the roles that a token may have. The other roles require a certificate: a
-// member acts on behalf of all users, an admin creates tokens, and an approver must be
-// distinguishable from the requester.
-func TokenRoles() []string { return []string{"viewer", "operator", "detector", "customer"} }
+// TokenRoles returns the roles that a token may have. Members and admins require a certificate,
+// because a member acts on behalf of all users, and an admin creates tokens. Only a person's token
+// may approve, so there is no token for an approver alone.
+func TokenRoles() []string {
+	return []string{"viewer", "operator", ident.OperatorApprover, "detector", "customer"}
+}
 
 // maxCallsPerSecond is the highest rate limit that a token may specify.
 const maxCallsPerSecond = 100_000
@@ -149,6 +152,10 @@ func (r *CreateTokenRequest) validate(s *policy.State) []reason.Violation {
 		vs.Add("person", "write the name as it appears in that person's certificate, without the role", "%q is not a valid name",
 			inventory.Clip(t.Person))
 	}
+	if t.Role == ident.OperatorApprover && t.Person == "" {
+		vs.Add("person", "name the token's user as in their certificate or account, so that they cannot approve their own requests",
+			"a token that may approve must belong to a person")
+	}
 	if t.PerSecond < 0 || t.PerSecond > maxCallsPerSecond {
 		vs.Add("per_second", fmt.Sprintf("write 1 to %d calls per second, or omit the rate limit", maxCallsPerSecond),
 			"%d is not a valid rate limit", t.PerSecond)
@@ -205,13 +212,6 @@ func DecideRevokeToken(s *policy.State, r *RevokeTokenRequest) decision.Decision
 		Verdict: record.Verdict{Kind: record.Ended, Reason: reason.TokenRevoked.Textf("token %s of %s is revoked: calls with it are refused from now on", t.Name, t.Principal())},
 		Changes: []policy.Change{&policy.RevokeToken{Name: t.Name}},
 	}
-}
-
-// IsTokenHolder reports whether the named token was issued for the staff member p.
-func IsTokenHolder(s *policy.State, token string, p record.Principal) bool {
-	t, ok := s.Token(token)
-	name, isPerson := decision.StaffName(p)
-	return ok && isPerson && strings.EqualFold(t.Person, name)
 }
 
 // TokenCreator returns the principal that created the token with which p authenticated, or p itself

@@ -12,7 +12,6 @@ import (
 
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/policy"
-	"github.com/tidegate/tidegate/policy/decide/internal/admin"
 	"github.com/tidegate/tidegate/policy/decide/internal/apply"
 	"github.com/tidegate/tidegate/policy/decide/internal/decision"
 	"github.com/tidegate/tidegate/policy/decide/internal/draft"
@@ -59,6 +58,8 @@ func (r *ApproveRequest) Validated(s *policy.State) *ApproveRequest {
 type RejectRequest struct {
 	Mitigation record.MitigationID
 	Order      record.ApprovalID
+	// OwnOnly is true if the caller is no approver, and may therefore only cancel its own request.
+	OwnOnly bool `level:"9"`
 }
 
 // IsRequest marks the type as a request.
@@ -80,7 +81,7 @@ func DecideApprove(s *policy.State, r *ApproveRequest, e policy.Entry) decision.
 	if m == nil {
 		return refusal
 	}
-	if !r.BreakGlass && mayBeSamePerson(s, m.Awaits.By, e.By) {
+	if !r.BreakGlass && MayBeSamePerson(s, m.Awaits.By, e.By) {
 		return refuseSamePerson(s, fmt.Sprintf("M%d", m.ID), m.Awaits.By, e)
 	}
 	switch m.Awaits.Kind {
@@ -135,59 +136,6 @@ func lastApprovalOutcome(m *record.Mitigation) record.Event {
 		}
 	}
 	return record.Event{}
-}
-
-// refuseSamePerson refuses an approval because the approver may be the same person as the
-// requester, and explains why.
-func refuseSamePerson(s *policy.State, subject string, requester record.Principal, e policy.Entry) decision.Decision {
-	var details []string
-	switch {
-	case requester == e.By:
-	case samePerson(requester, e.By) && requester.Account() != "" && strings.EqualFold(requester.Account(), e.By.Account()):
-		details = append(details, "both are the same account at the identity provider")
-	case samePerson(requester, e.By):
-		details = append(details, "the same name counts as the same person in any role")
-	default:
-		for _, p := range []record.Principal{requester, e.By} {
-			if maker, known := admin.TokenCreator(s, p); !known {
-				details = append(details, fmt.Sprintf("the creator of token %s is no longer known", p.Token()))
-			} else if p.Token() != "" {
-				details = append(details, fmt.Sprintf("%s created token %s", maker, p.Token()))
-				if t, _ := s.Token(p.Token()); t.Person != "" {
-					details = append(details, fmt.Sprintf("%s uses that token", t.Person))
-				}
-			}
-		}
-	}
-	because := ""
-	if len(details) > 0 {
-		because = ": " + strings.Join(details, ", ")
-	}
-	return decision.Refusef(reason.SecondPerson, "%s cannot approve %s, which %s requested%s; "+
-		"a different person with role approver or admin must approve it", e.By, subject, requester, because)
-}
-
-// samePerson reports whether p and q are the same human: the same principal, or the same name in
-// two staff roles (operator, approver or admin). Letter case and the token in use are ignored.
-// Detectors, nodes and customers' users match only themselves.
-//
-// If both have an account at the identity provider, the subjects are compared instead of the names,
-// because an account can be renamed and two accounts can share a name. An account has the form
-// SUBJECT.CLIENT, and a provider may give one person a different subject for each OIDC client, so
-// across clients the names are compared too.
-func samePerson(p, q record.Principal) bool {
-	if strings.EqualFold(string(p), string(q)) {
-		return true
-	}
-	nameP, pIsPerson := decision.StaffName(p)
-	nameQ, qIsPerson := decision.StaffName(q)
-	bothStaff := pIsPerson && qIsPerson
-	if a, b := p.Account(), q.Account(); bothStaff && a != "" && b != "" {
-		subjectA, clientA, _ := strings.Cut(strings.ToLower(a), ".")
-		subjectB, clientB, _ := strings.Cut(strings.ToLower(b), ".")
-		return subjectA == subjectB || clientA != clientB && nameP == nameQ
-	}
-	return bothStaff && nameP == nameQ
 }
 
 // markApproved clears the approval request of m, and records the approval or its break-glass
@@ -458,7 +406,7 @@ func approvePendingRequest(s *policy.State, r *ApproveRequest, e policy.Entry) d
 	switch {
 	case r.BreakGlass:
 		status = record.OrderBreakGlass
-	case mayBeSamePerson(s, o.By, e.By):
+	case MayBeSamePerson(s, o.By, e.By):
 		return refuseSamePerson(s, fmt.Sprintf("A%d", o.ID), o.By, e)
 	}
 	var d decision.Decision
@@ -569,6 +517,9 @@ func DecideReject(s *policy.State, r *RejectRequest, e policy.Entry) decision.De
 		if o == nil {
 			return refusal
 		}
+		if r.OwnOnly && !IsRequester(s, o.By, e.By) {
+			return refuseOthersRequest(fmt.Sprintf("A%d", o.ID), o.By)
+		}
 		return decision.Decision{
 			Verdict: record.Verdict{Kind: record.Ended, Approval: o.ID, Reason: reason.Rejected.Textf("A%d of %s is rejected, and nothing was changed", o.ID, o.By)},
 			Changes: []policy.Change{lifecycle.CloseRequest(*o, record.OrderRejected, e.Reason, e)},
@@ -577,6 +528,9 @@ func DecideReject(s *policy.State, r *RejectRequest, e policy.Entry) decision.De
 	m, refusal := mitigationAwaitingApproval(s, r.Mitigation, e)
 	if m == nil {
 		return refusal
+	}
+	if r.OwnOnly && !IsRequester(s, m.Awaits.By, e.By) {
+		return refuseOthersRequest(fmt.Sprintf("M%d", m.ID), m.Awaits.By)
 	}
 	if m.Phase == record.Pending {
 		d := decision.Decision{Verdict: record.Verdict{Kind: record.Ended, Mitigation: m.ID, Reason: reason.Rejected.Textf(
@@ -591,6 +545,12 @@ func DecideReject(s *policy.State, r *RejectRequest, e policy.Entry) decision.De
 		fmt.Sprintf("the request for M%d (%s) is rejected: the mitigation stays as it is", m.ID, m.Asked()))
 	d.Verdict.Kind = record.Ended
 	return d
+}
+
+// refuseOthersRequest refuses an operator's rejection of a request that someone else made.
+func refuseOthersRequest(subject string, requester record.Principal) decision.Decision {
+	return decision.Refusef(reason.NotYours, "%s requested %s, and an operator can cancel only their own requests; "+
+		"a person with role approver or admin can reject it", requester, subject)
 }
 
 // withRunningMitigationsCapped adds changes to d that set the field Capped on the running
@@ -615,16 +575,4 @@ func withRunningMitigationsCapped(d decision.Decision, s *policy.State, m *recor
 		d.Changes = append(d.Changes, &policy.PutMitigation{Mitigation: &cp})
 	}
 	return d
-}
-
-// mayBeSamePerson reports whether the approver may be the same person as the requester: the same
-// person in any role, or the creator or holder of a token that either of them uses. It returns true
-// if such a token is no longer known.
-func mayBeSamePerson(s *policy.State, requester, approver record.Principal) bool {
-	if samePerson(requester, approver) || admin.IsTokenHolder(s, requester.Token(), approver) || admin.IsTokenHolder(s, approver.Token(), requester) {
-		return true
-	}
-	requesterMaker, ok := admin.TokenCreator(s, requester)
-	approverMaker, also := admin.TokenCreator(s, approver)
-	return !ok || !also || samePerson(requesterMaker, approverMaker)
 }

@@ -4,7 +4,6 @@ package decision
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/tidegate/tidegate/policy"
@@ -35,8 +34,9 @@ type Decision struct {
 // StaffName returns the lower-case name of an operator, approver or admin. It returns false for any
 // other principal.
 func StaffName(p record.Principal) (name string, ok bool) {
-	role, name, _ := strings.Cut(strings.ToLower(p.Who()), "/")
-	return name, name != "" && slices.Contains([]string{"operator", "approver", "admin"}, role)
+	who := strings.ToLower(p.Who())
+	_, name, _ = strings.Cut(who, "/")
+	return name, name != "" && record.Principal(who).IsStaff()
 }
 
 // MitigationUpdateDecision returns a decision that stores m, with the verdict Mitigated and the given reason.

@@ -1,0 +1,48 @@
+package webui
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/tidegate/tidegate/internal/report/plot"
+	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
+)
+
+func TestActionTextNamesProvidersThatBlackhole(t *testing.T) {
+	for upstream, want := range map[string]string{
+		"a,b":     "blackhole at a and b",
+		"a/ntp":   "discard at a/ntp",
+		"a/ntp,b": "blackhole at b, and discard at a/ntp",
+	} {
+		if got := actionText(&pb.Action{Upstream: upstream}); got != want {
+			t.Errorf("actionText(%q) = %q, want %q", upstream, got, want)
+		}
+	}
+}
+
+func TestNearbyChartLabelsAreMerged(t *testing.T) {
+	var marks []plot.Mark
+	for _, second := range []int64{0, 5, 9, 10} {
+		marks = append(marks, plot.Mark{At: time.Unix(second, 0), Text: "change"})
+	}
+	mergeNearbyLabels(marks, 10*time.Second)
+	var got []string
+	for _, m := range marks {
+		got = append(got, m.Text)
+	}
+	if want := []string{"change +2", "", "", "change"}; !slices.Equal(got, want) {
+		t.Errorf("labels = %q, want %q", got, want)
+	}
+}
+
+func TestOnlyCustomersSeeOperatorContacts(t *testing.T) {
+	s := newSite(t)
+	s.desk.cfg.Contacts = []string{"noc@example.net"}
+	s.checkPage("customer/uni-a/carl", "/", "noc@example.net")
+	s.checkPage("operator/olga", "/", "!noc@example.net")
+}
+
+func TestStartFormReadsMultiplierAsBits(t *testing.T) {
+	newSite(t).checkPage("operator/olga", "/start?target=203.0.113.9&do=rate&rate=1,5G", "At most 1.5Gbps")
+}
