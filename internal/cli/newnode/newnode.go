@@ -328,10 +328,11 @@ func (p *ClusterSpec) validateNewNodes(cfg *node.Config) error {
 		for _, c := range p.writtenNodes() {
 			addresses[c.API] = fmt.Sprintf("%s, whose files are in %q", c.Node, filepath.Dir(c.File))
 		}
+		// Once the cluster exists, the list may name nodes that have since been removed or renumbered.
+		founded := cfg.Cluster.Join || cfg.ExistingPeersFile() != ""
 		for _, m := range cfg.Cluster.Members {
-			// In a cluster that has grown, the list may name nodes that are being replaced.
 			again := slices.ContainsFunc(p.Others, func(n Node) bool { return p.member(n) == m })
-			if m.ID == cfg.Node || !cfg.Cluster.Join && !again {
+			if m.ID == cfg.Node || !founded && !again {
 				names[m.ID], addresses[m.API] = true, m.ID
 			}
 		}

@@ -271,3 +271,38 @@ func TestRouterIDsAreDistinctIPv4(t *testing.T) {
 		seen[id] = a
 	}
 }
+
+// TestAddNodesReplacesFoundingMember checks that a new node can get the address or the name of a
+// founding member, but only once the cluster exists and could have removed that member.
+func TestAddNodesReplacesFoundingMember(t *testing.T) {
+	for _, replacement := range []Node{{"n4", netip.MustParseAddr("127.99.0.3")}, {"n3", netip.MustParseAddr("127.99.0.4")}} {
+		p := newSpec(t)
+		p.ASN, p.Self = 65001, Node{"n1", netip.MustParseAddr(selfAddress)}
+		p.Others = []Node{{"n2", netip.MustParseAddr("127.99.0.2")}, {"n3", netip.MustParseAddr("127.99.0.3")}}
+		if err := p.CreateCluster(); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.RemoveAll(filepath.Join(p.Dir, "n3")); err != nil {
+			t.Fatal(err)
+		}
+		cfg, err := node.ReadConfig(p.ConfigFile())
+		if err != nil {
+			t.Fatal(err)
+		}
+		p.Others = []Node{replacement}
+		if _, err := p.AddNodes(&cfg); err == nil {
+			t.Fatalf("AddNodes(%v) succeeded before the founding, want an error", replacement)
+		}
+		if err := os.WriteFile(filepath.Join(p.Dir, node.PeersDir, "joined"), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := p.AddNodes(&cfg); err != nil {
+			t.Fatalf("AddNodes(%v) after the founding: %v", replacement, err)
+		}
+		added, err := node.ReadConfig(filepath.Join(p.Dir, replacement.Name, FileName))
+		want := []node.Member{cfg.Cluster.Members[0], cfg.Cluster.Members[1], p.member(replacement)}
+		if err != nil || !added.Cluster.Join || !slices.Equal(added.Cluster.Members, want) {
+			t.Errorf("cluster section of %v = %+v, %v; want join and the members %v", replacement, added.Cluster, err, want)
+		}
+	}
+}
