@@ -21,9 +21,12 @@ export GOFLAGS := $(sort $(GOFLAGS) $(NO_DEBUG) -trimpath)
 LAST_RELEASE := c57adb1d
 # The time for which each fuzz target runs.
 FUZZTIME ?= 10s
-# The duration of `make soak`, and the seed of its first cluster. An empty seed selects a new one.
+# The duration of `make soak` and `make life`, and the seed of the first cluster. An empty seed
+# selects a new one.
 MINUTES ?= 10
 SEED ?=
+# The steps of `make life`, separated by commas. If it is empty, they are drawn from the seed.
+STEPS ?=
 # Whether tidegate probes the links in `make wire` and `make calm`.
 PROBES ?= false
 # The scenario that `make drill` runs, and the number of runs in `make drill-repeat`.
@@ -139,6 +142,11 @@ bench-edge: ## compare the Linux enforcer's throughput with 10,000 rules and wit
 soak: build ## inject random faults for MINUTES=10 and print the scores (root; SEED=)
 	$(GO) build -o bin/soak ./integration/soak
 	TIDEGATE_BIN=$(CURDIR)/bin/tidegate bin/soak -minutes $(MINUTES) $(if $(SEED),-seed $(SEED))
+
+.PHONY: life
+life: build ## add, replace, restore and upgrade nodes under attack for MINUTES=10 (root; SEED=, STEPS=)
+	$(GO) build -o bin/soak ./integration/soak
+	TIDEGATE_BIN=$(CURDIR)/bin/tidegate bin/soak -life -minutes $(MINUTES) $(if $(SEED),-seed $(SEED)) $(if $(STEPS),-steps $(STEPS))
 
 .PHONY: drill
 drill: build ## rehearse an attack with real packets and write a report (root; SCENARIO=all)

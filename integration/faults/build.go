@@ -8,6 +8,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+
+	"github.com/tidegate/tidegate/integration/upgrade"
 )
 
 // mainPackage is the package from which the tidegate binary is built.
@@ -41,6 +43,18 @@ func (c *Config) Build(ctx context.Context, dir string) error {
 		}
 	}
 	return nil
+}
+
+// BuildForLife is like Build, but the previous binary is the last release.
+func (c *Config) BuildForLife(ctx context.Context, dir string) error {
+	if c.Previous == "" {
+		release, err := upgrade.Build(ctx)
+		if err != nil {
+			return err
+		}
+		c.Previous = release.Tidegate
+	}
+	return c.Build(ctx, dir)
 }
 
 // buildPrevious builds the parent of the current commit of the repository in the directory top. It

@@ -9,31 +9,31 @@
 //
 // A World is the running cluster with its workload. World.Inject injects one of the Faults, and
 // World.Finish evaluates the records and returns a Score. TestFaults, which `make faults` runs,
-// injects each fault. The soak command injects random faults for a given duration. The package
-// requires Linux, root, and the programs that routers.RequireFaults checks for.
+// injects each fault. The soak command injects random faults for a given duration.
+//
+// A Life is a cluster that an operator sets up and maintains by the guide, while attacks arrive in
+// flows. Life.Do takes one step, such as a restore, and then checks the cluster. TestLife takes a
+// fixed sequence of steps, and `soak -life` draws them from a seed.
+//
+// The package requires Linux, root, and the programs that routers.RequireFaults checks for.
 package faults
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net/netip"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"time"
 
 	"google.golang.org/grpc"
 
-	"github.com/tidegate/tidegate/api"
-	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/receiver"
 	"github.com/tidegate/tidegate/integration/harness"
 	"github.com/tidegate/tidegate/integration/routers"
-	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 const (
@@ -60,29 +60,10 @@ type Config struct {
 	Log func(format string, args ...any)
 }
 
-// node is one cluster node, with its simulated machine, its process and the clients' connections to
-// it.
-type node struct {
-	id         string
-	address    netip.Addr
-	site       *routers.Site
-	configFile string
-	binary     string
-	process    *routers.Process
-	starts     int
-	api        *grpc.ClientConn // connection with the operator role
-	admin      *grpc.ClientConn
-	detector   *grpc.ClientConn
-}
-
 // World is a running test cluster with its routers and clients. Create it with Start and release it
 // with Close.
 type World struct {
-	cfg Config
-	// rng is used by the goroutine that injects faults.
-	rng      *rand.Rand
-	lab      *routers.Lab
-	nodes    []*node
+	cluster
 	recorder *receiver.Router
 	history  *history
 	// stop cancels the clients and the router recorders.
@@ -100,7 +81,7 @@ type World struct {
 // Start creates the lab with its machines and routers, starts the cluster and waits for its BGP
 // sessions. It then starts the permanent mitigations and the clients.
 func Start(ctx context.Context, cfg Config) (*World, error) {
-	w := &World{cfg: cfg, rng: rand.New(rand.NewPCG(cfg.Seed, 1)), history: newHistory(), faultCounts: make(map[string]int)}
+	w := &World{cluster: newCluster(cfg), history: newHistory(), faultCounts: make(map[string]int)}
 	run, stop := context.WithCancel(context.Background())
 	w.stop = stop
 	if err := w.start(ctx, run); err != nil {
@@ -127,6 +108,7 @@ func (w *World) start(ctx, run context.Context) error {
 	if w.lab, err = routers.New(routers.Config{Neighbours: addresses, ASN: nodeASN}); err != nil {
 		return err
 	}
+	w.adminDir = filepath.Join(w.lab.Dir(), "admin")
 	if err := w.lab.Bridge(subnetBits, labAddress(12), labAddress(14), labAddress(15), labAddress(254)); err != nil {
 		return err
 	}
@@ -291,32 +273,13 @@ func (w *World) configureCluster(ctx context.Context) error {
 	})
 }
 
-// runCLI runs a tidegate command as an administrator in the lab's own namespace. It returns an
-// error if the exit code is not 0.
-func (w *World) runCLI(ctx context.Context, args ...string) error {
-	var servers []string
-	for _, n := range w.nodes {
-		servers = append(servers, n.address.String()+":7400")
-	}
-	r, err := w.lab.Run(ctx, []string{"TIDEGATE_SERVER=" + strings.Join(servers, ","), "TIDEGATE_TLS_DIR=" + filepath.Join(w.lab.Dir(), "admin")},
-		append([]string{w.cfg.Binary}, args...)...)
-	if err == nil && r.Code != 0 {
-		err = fmt.Errorf("tidegate %s: exit code %d: %s%s", strings.Join(args, " "), r.Code, r.Stdout, r.Stderr)
-	}
-	return err
-}
-
 // connectClients creates the operator, admin and detector connections to a node. Each one dials on
 // first use.
 func (w *World) connectClients(n *node) error {
 	for role, out := range map[string]**grpc.ClientConn{"operator": &n.api, "admin": &n.admin, "detector": &n.detector} {
-		cfg, _, _, err := auth.ClientTLS(auth.FilesIn(filepath.Join(w.lab.Dir(), role)))
-		if err != nil {
+		var err error
+		if *out, err = w.connect(n, filepath.Join(w.lab.Dir(), role)); err != nil {
 			return err
-		}
-		options := append(api.DialOptions(cfg), grpc.WithContextDialer(w.lab.Namespace().Dial))
-		if *out, err = grpc.NewClient("passthrough:///"+n.address.String()+":7400", options...); err != nil {
-			return fmt.Errorf("cannot reach %s: %w", n.id, err)
 		}
 	}
 	return nil
@@ -353,55 +316,10 @@ func (w *World) Close() error {
 // Keep copies the process logs and the routers' MRT dumps to dir, and writes the run's timeline to
 // history.txt there.
 func (w *World) Keep(dir string) error {
-	logs, err := filepath.Glob(filepath.Join(w.lab.Dir(), "*.*"))
-	if err != nil {
-		return fmt.Errorf("cannot list logs: %w", err)
-	}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return fmt.Errorf("cannot save the logs: %w", err)
-	}
-	for _, f := range logs {
-		if !strings.HasSuffix(f, ".log") && !strings.HasSuffix(f, ".mrt") {
-			continue
-		}
-		b, err := os.ReadFile(f)
-		if err == nil {
-			err = os.WriteFile(filepath.Join(dir, filepath.Base(f)), b, 0o600)
-		}
-		if err != nil {
-			return fmt.Errorf("cannot save %q: %w", f, err)
-		}
+	if err := w.keepLogs(dir); err != nil {
+		return err
 	}
 	return os.WriteFile(filepath.Join(dir, "history.txt"), []byte(w.history.format()), 0o600)
-}
-
-// status returns this node's view of the cluster status.
-func (n *node) status(ctx context.Context) (*pb.StatusResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
-	return pb.NewClusterServiceClient(n.api).Status(ctx, &pb.StatusRequest{})
-}
-
-// waitForLeader waits until a node reports itself as the leader, and returns that node. If several
-// do, it returns the one with the highest term.
-func (w *World) waitForLeader(ctx context.Context) (*node, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, recoveryTimeout, errors.New("nobody leads"))
-	defer cancel()
-	var found *node
-	err := routers.Until(ctx, pollInterval, func(ctx context.Context) error {
-		var term uint64
-		for _, n := range w.nodes {
-			s, err := n.status(ctx)
-			if err == nil && s.GetLeader() == n.id && s.GetTerm() > term {
-				found, term = n, s.GetTerm()
-			}
-		}
-		if found == nil {
-			return errors.New("no node reports itself as the leader")
-		}
-		return nil
-	})
-	return found, err
 }
 
 // waitForRecovery waits until the nodes agree on a leader, are serving and have applied the

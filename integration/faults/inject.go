@@ -126,14 +126,6 @@ func signalMachine(n *node, s syscall.Signal) error {
 	return err
 }
 
-// otherNodes returns all nodes except the given one.
-func (w *World) otherNodes(leader *node) []*node {
-	return slices.DeleteFunc(slices.Clone(w.nodes), func(n *node) bool { return n == leader })
-}
-
-// randomNode returns a randomly chosen node.
-func (w *World) randomNode() *node { return w.nodes[w.rng.IntN(len(w.nodes))] }
-
 // startAndRecover starts the given nodes again and waits until the cluster has recovered.
 func (w *World) startAndRecover(ctx context.Context, nodes ...*node) error {
 	for _, n := range nodes {

@@ -40,7 +40,8 @@ func (l *Lab) Bridge(bits int, addresses ...netip.Addr) error {
 }
 
 // Site creates a simulated machine with the given address and attaches it to the bridge. Its disk
-// is an ext4 file system of the given size on a loop device.
+// is an ext4 file system of the given size on a loop device. If the size is 0, the machine has no
+// disk of its own.
 func (l *Lab) Site(name string, address netip.Prefix, mebibytes int) (*Site, error) {
 	ns, err := netns.NewWithMounts()
 	if err != nil {
@@ -52,17 +53,23 @@ func (l *Lab) Site(name string, address netip.Prefix, mebibytes int) (*Site, err
 	l.mu.Unlock()
 	image := s.disk + ".img"
 	port := "v-" + name
-	for _, argv := range [][]string{
+	network := [][]string{
 		{"ip", "-n", l.ns.Name(), "link", "add", port, "type", "veth", "peer", "name", "eth0", "netns", ns.Name()},
 		{"ip", "-n", l.ns.Name(), "link", "set", port, "master", bridgeName, "up"},
 		{"ip", "-n", ns.Name(), "address", "add", address.String(), "dev", "eth0"},
 		{"ip", "-n", ns.Name(), "link", "set", "lo", "up"},
 		{"ip", "-n", ns.Name(), "link", "set", "eth0", "up"},
+	}
+	disk := [][]string{
 		{"truncate", "-s", fmt.Sprintf("%dM", mebibytes), image},
 		{"mkfs.ext4", "-q", "-E", "lazy_itable_init=0,lazy_journal_init=0", image},
 		{"mkdir", "-p", s.disk},
 		{"mount", "-o", "loop", image, s.disk},
-	} {
+	}
+	if mebibytes == 0 {
+		disk = nil
+	}
+	for _, argv := range append(network, disk...) {
 		if err := s.runCommand(argv...); err != nil {
 			return nil, err
 		}

@@ -1,6 +1,9 @@
 // Soak injects random faults into test clusters for a given duration, using package faults, and
 // prints the total score. `make soak MINUTES=n` runs it. If a cluster violates an invariant, soak
 // keeps its logs, prints the command that repeats the run, and finally exits with code 1.
+//
+// With -life, which `make life` passes, it takes clusters through the operations of the guide
+// instead, and stops at the first failed check.
 package main
 
 import (
@@ -42,6 +45,8 @@ func run(ctx context.Context, args []string) error {
 	seed := flags.Uint64("seed", uint64(time.Now().UnixNano()), "random seed of the first cluster; incremented for each further cluster")
 	keep := flags.String("keep", os.TempDir(), "directory for the logs of a failed cluster")
 	binary := flags.String("binary", os.Getenv("TIDEGATE_BIN"), "path of the tidegate binary; built from source if empty")
+	life := flags.Bool("life", false, "take clusters through the operations of the guide, instead of injecting faults")
+	steps := flags.String("steps", "", "with -life: the steps of one cluster, separated by commas; drawn from the seed if empty")
 	if err := flags.Parse(args); err != nil {
 		return fmt.Errorf("cannot read flags: %w", err)
 	}
@@ -57,10 +62,18 @@ func run(ctx context.Context, args []string) error {
 	cfg := faults.Config{Binary: *binary, Previous: os.Getenv("FAULTS_PREVIOUS"), Faulty: os.Getenv("FAULTS_FAULTY"), Log: func(format string, args ...any) {
 		fmt.Printf(time.Now().Format(time.TimeOnly)+" "+format+"\n", args...)
 	}}
-	if err := cfg.Build(ctx, dir); err != nil {
+	build := cfg.Build
+	if *life {
+		build = cfg.BuildForLife
+	}
+	if err := build(ctx, dir); err != nil {
 		return err
 	}
 	until := time.Now().Add(time.Duration(*minutes * float64(time.Minute)))
+	if *life {
+		cfg.Seed = *seed
+		return runLives(ctx, cfg, *steps, until, *keep)
+	}
 	var total faults.Score
 	for cfg.Seed = *seed; time.Now().Before(until) && ctx.Err() == nil; cfg.Seed++ {
 		if err := soakCluster(ctx, cfg, until, *keep, &total); err != nil && ctx.Err() == nil {
