@@ -28,7 +28,9 @@ func hasRun(cfg *node.Config) bool {
 
 // joins reports whether nodes that are added to the one with the configuration cfg join an existing
 // cluster. Otherwise they found it together with that node.
-func joins(cfg *node.Config) bool { return cfg.Cluster.Join || hasRun(cfg) }
+func joins(cfg *node.Config) bool {
+	return cfg.Cluster.Join || hasRun(cfg) || cfg.ExistingPeersFile() != ""
+}
 
 // membersAfterAdding returns the local node, whose configuration is cfg, the other members that cfg
 // lists, and the new nodes. It omits listed members that a new node replaces.
