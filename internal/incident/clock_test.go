@@ -86,6 +86,9 @@ func (c *skewedNodes) run() {
 		c.stores[follower].Tick(s, false, c.clock(follower))
 		for _, store := range c.stores {
 			for entry := range store.UnsavedEntries(true) {
+				if entry.GetIncident() == nil {
+					continue
+				}
 				if c.saved == nil {
 					c.saved = entry
 				}
@@ -165,5 +168,19 @@ func TestFollowerSavesCopyOnLeadersClock(t *testing.T) {
 	saved := c.stores[1].CollectUnsavedEntries(false)
 	if len(saved) != 1 || saved[0].GetIncident().GetEnded().AsTime().Sub(c.now).Abs() > time.Second {
 		t.Errorf("the follower saves %v, want one incident that is known until %v", saved, c.now)
+	}
+}
+
+// TestIncidentOfSlowLeaderContinuesAfterRestart checks that a node continues a saved incident that
+// seems to have ended before its mitigation began, because a leader with a slow clock recorded it.
+func TestIncidentOfSlowLeaderContinuesAfterRestart(t *testing.T) {
+	c := newSkewedNodes(t, [2]time.Duration{-time.Hour, 0})
+	c.signal(attack.VectorDNSAmplification, attack.SignalStart)
+	c.run()
+	restarted := incident.New(incident.Config{})
+	restarted.MergeSavedEntry(c.saved, c.clock(1))
+	restarted.Tick(c.raft.State(), true, c.clock(1))
+	if got, want := onlyIncident(t, restarted).GetId(), c.saved.GetIncident().GetId(); got != want {
+		t.Errorf("the restarted node has the incident %s, want %s", got, want)
 	}
 }

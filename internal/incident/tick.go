@@ -98,6 +98,9 @@ func (t *tickPass) loadDormantIncidents() {
 	var waiting []*pb.Incident
 	for _, in := range t.dormant {
 		brief := &pb.Incident{Customer: in.GetCustomer(), Mitigations: in.GetMitigations(), Ended: in.GetEnded()}
+		for _, a := range in.GetAttacks() {
+			brief.Attacks = append(brief.Attacks, &pb.AttackSummary{Attack: a.GetAttack()})
+		}
 		if t.hasActiveMitigation(newIncidentRecord(brief)) {
 			t.load(in)
 		} else if !t.writes || t.now.Sub(t.writesSince) < ResumeWithin {

@@ -104,7 +104,16 @@ func (t *tickPass) logMitigations(r *incidentRecord) {
 // isReusedID reports whether m only has the ID of one of the incident's mitigations, as can happen
 // after a backup was restored.
 func (t *tickPass) isReusedID(r *incidentRecord, m *record.Mitigation) bool {
-	return string(m.Customer) != r.overview.GetCustomer() || r.restored && t.store.localTime(m.Created).After(r.lastActive)
+	if string(m.Customer) != r.overview.GetCustomer() {
+		return true
+	}
+	// A common attack is better evidence than the times, which a wrong clock may have recorded.
+	for _, c := range m.Causes {
+		if r.byReport[Key{c.Source, c.AttackID}] != nil {
+			return false
+		}
+	}
+	return r.restored && t.store.localTime(m.Created).After(r.lastActive)
 }
 
 // logMitigation adds the events of m that the timeline lacks.
