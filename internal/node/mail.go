@@ -145,7 +145,7 @@ func (m Mail) loadTemplates() (*mail.Texts, error) {
 // linkMailTemplates returns the templates for emails to customers about their link addresses, or
 // nil if this node does not send these emails.
 func (w *wiring) linkMailTemplates() *mail.Texts {
-	if w.customerMailConfig().Server == "" || w.n.cfg.Mail.NoLinkEmails {
+	if config := w.customerMailConfig(); config.Server == "" || config.Unusable != "" || w.n.cfg.Mail.NoLinkEmails {
 		return nil
 	}
 	texts, _ := w.n.cfg.Mail.loadTemplates() // newMailer logs the error.
@@ -174,12 +174,13 @@ func (w *wiring) newMailer(server *api.Server, attacks mail.Attacks, past *histo
 }
 
 // customerMailConfig returns the mail configuration for customer emails. Its Server is empty if
-// customers get no email of any kind, or if the node lacks the password.
+// customers get no email of any kind.
 func (w *wiring) customerMailConfig() *mail.Config {
 	config := w.mailConfig()
 	m := w.n.cfg.Mail
 	config.OnlyLinkUsage = m.StaffOnly
-	if m.StaffOnly && m.NoLinkEmails || w.n.lackingSecret(m.Secret) != "" {
+	config.Unusable = w.n.lackingSecret(m.Secret)
+	if m.StaffOnly && m.NoLinkEmails {
 		config.Server = ""
 	}
 	return config

@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -143,5 +144,21 @@ func TestSenderUsesXOAUTH2AndConfiguredEHLO(t *testing.T) {
 	want := []string{"EHLO n1.example.net", "AUTH XOAUTH2 " + base64.StdEncoding.EncodeToString([]byte("user=noc@example.net\x01auth=Bearer t0\x01\x01"))}
 	if diff := cmp.Diff(want, s.commands[:2]); diff != "" {
 		t.Errorf("first two SMTP commands (-want +got):\n%s", diff)
+	}
+}
+
+// TestMailWithoutItsPasswordStaysQueued checks that a leader which could not read the
+// password keeps the notices, without contacting the server.
+func TestMailWithoutItsPasswordStaysQueued(t *testing.T) {
+	t.Parallel()
+	w, s := newFixture(t, nil), &fakeSMTPServer{}
+	w.startRateLimit("203.0.113.10/32")
+	w.Advance(2 * time.Minute)
+	w.write(&decide.LeaseRequest{})
+	sender := w.newSender("n1", s, "127.0.0.1:25")
+	sender.cfg.Unusable = "its secret could not be read"
+	sender.processDueMails(t.Context())
+	if got, queued := s.drainRecipients(), len(slices.Collect(w.State().Notices())); len(got) > 0 || queued == 0 {
+		t.Errorf("recipients = %v, with %d queued notices; want no recipient, and the notices kept", got, queued)
 	}
 }

@@ -80,6 +80,8 @@ type Config struct {
 	// OnlyLinkUsage restricts a Sender to the emails about the use of link addresses, which an
 	// operator requests. It drops the emails about attacks as if there were no server.
 	OnlyLinkUsage bool
+	// Unusable says why the server cannot be used, if so. Emails then fail as if it were down.
+	Unusable string
 }
 
 // sends reports whether the configuration provides a server for the email l.

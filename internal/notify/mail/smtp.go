@@ -111,6 +111,9 @@ func (s *Sender) recordServerSuccess() {
 
 // dial connects to the mail server and authenticates. On success, the caller must call hangUp.
 func (s *Sender) dial(ctx context.Context) (c *mail.Client, hangUp func(), err error) {
+	if s.cfg.Unusable != "" {
+		return nil, nil, fmt.Errorf("cannot use mail server %q: %s", s.cfg.Server, s.cfg.Unusable)
+	}
 	host, port, err := net.SplitHostPort(s.cfg.Server)
 	if err != nil {
 		return nil, nil, fmt.Errorf("cannot use mail server %q: %w", s.cfg.Server, err)
