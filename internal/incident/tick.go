@@ -268,7 +268,7 @@ func (t *tickPass) assignMitigation(m *record.Mitigation) {
 	}
 	manual := incidentKey{kind: kindManual, customer: m.Customer}
 	announced := t.store.localTime(cmp.Or(m.ApprovedAt, m.Created))
-	onTargets := func(row *MergedAttack) bool { return impact.Overlap(row.Targets, m.Targets) }
+	onTargets := func(row *MergedAttack) bool { return impact.Overlap(row.Targets, m.Targets) && !row.isUnaffectedBy(m) }
 	// An outage counts in one incident only.
 	isOutageOfAttack := t.open[k].hasMitigation(m.ID) && t.store.cutsOffTargets(m)
 	if t.open[manual].hasMitigation(m.ID) && !isOutageOfAttack {

@@ -84,6 +84,9 @@ func TestManualRuleForOtherTrafficIsNoMitigation(t *testing.T) {
 		if got := incident.OutcomeOf(all[i]); got != want {
 			t.Errorf("outcome under the rule %q = %s, want %s", match, got, want)
 		}
+		if _, mitigated := incident.TimeToMitigate(all[i]); mitigated != (want != incident.OutcomeNoRule) {
+			t.Errorf("under the rule %q, the flood has a time to mitigate: %t, want %t", match, mitigated, !mitigated)
+		}
 	}
 }
 
