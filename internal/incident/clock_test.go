@@ -63,7 +63,7 @@ func (c *skewedNodes) signal(vector attack.Vector, kind attack.SignalKind) {
 	c.t.Helper()
 	c.seq++
 	s := attack.Signal{
-		Source: "d", AttackID: string(vector), Seq: c.seq, Kind: kind, Confidence: 1, BitsPerSecond: 1e9, Vector: vector,
+		Source: "d", AttackID: attack.BuiltInPrefix + string(vector), Seq: c.seq, Kind: kind, Confidence: 1, BitsPerSecond: 1e9, Vector: vector,
 		Targets: incident.ParsePrefixes([]string{"203.0.113.1/32"}),
 	}
 	verdicts, err := c.raft.Node("n").Report(c.t.Context(), "detector/d", []attack.Signal{s})
@@ -179,6 +179,23 @@ func TestIncidentOfSlowLeaderContinuesAfterRestart(t *testing.T) {
 	c.run()
 	restarted := incident.New(incident.Config{})
 	restarted.MergeSavedEntry(c.saved, c.clock(1))
+	restarted.Tick(c.raft.State(), true, c.clock(1))
+	if got, want := onlyIncident(t, restarted).GetId(), c.saved.GetIncident().GetId(); got != want {
+		t.Errorf("the restarted node has the incident %s, want %s", got, want)
+	}
+}
+
+// TestUnmitigatedIncidentOfSlowLeaderContinuesAfterRestart checks the same for an attack without a
+// mitigation, whose incident seems to have ended an hour ago.
+func TestUnmitigatedIncidentOfSlowLeaderContinuesAfterRestart(t *testing.T) {
+	c := newSkewedNodes(t, [2]time.Duration{-time.Hour, 0})
+	c.signal(attack.VectorSYNFlood, attack.SignalStart)
+	c.run()
+	restarted := incident.New(incident.Config{})
+	restarted.MergeSavedEntry(c.saved, c.clock(1))
+	restarted.Tick(c.raft.State(), true, c.clock(1))
+	c.stores[1], c.leader = restarted, 1
+	c.signal(attack.VectorSYNFlood, attack.SignalUpdate)
 	restarted.Tick(c.raft.State(), true, c.clock(1))
 	if got, want := onlyIncident(t, restarted).GetId(), c.saved.GetIncident().GetId(); got != want {
 		t.Errorf("the restarted node has the incident %s, want %s", got, want)

@@ -145,7 +145,7 @@ func (store *Store) tickCopies(s *policy.State, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.writes = false
-	t.loadDormantIncidents()
+	t.loadDormantIncidents(rows)
 	t.retireOldIncidents()
 	t.rekeyMarkedIncidents(store.Harms())
 	assigned := false

@@ -110,7 +110,7 @@ func (store *Store) MergeSavedEntry(entry *pb.HistoryEntry, now time.Time) {
 	case in.GetDuplicateOf() != "":
 	case now.Sub(in.GetEnded().AsTime()) <= ResumeWithin:
 		all.load(in)
-	case wasInterrupted(in) && len(in.GetMitigations()) > 0 && len(all.dormant) < MaxAttacks:
+	case wasInterrupted(in) && len(all.dormant) < MaxAttacks:
 		all.dormant = append(all.dormant, proto.CloneOf(in))
 	}
 }

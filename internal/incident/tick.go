@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/tidegate/tidegate/internal/traffic/impact"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -70,7 +72,7 @@ func (store *Store) Tick(s *policy.State, leads bool, now time.Time) {
 
 	t.mu.Lock()
 	t.takeOver(now)
-	t.loadDormantIncidents()
+	t.loadDormantIncidents(rows)
 	t.summarizeRecentAttacks()
 	opened := t.rekeyMarkedIncidents(store.Harms())
 	t.assignActivities(rows, store.Harms())
@@ -94,20 +96,41 @@ func (store *Store) newTickPass(s *policy.State, now time.Time) *tickPass {
 // loadDormantIncidents loads the incidents that have outlasted a downtime of the nodes. A node that
 // is catching up with the raft log may not know their mitigations yet, even if it has been elected,
 // so the others are dropped only once it has led for ResumeWithin.
-func (t *tickPass) loadDormantIncidents() {
+func (t *tickPass) loadDormantIncidents(rows []MergedAttack) {
+	if len(t.dormant) == 0 {
+		return
+	}
+	reported := collectorsReports(rows)
+	isReported := func(a *pb.AttackSummary) bool {
+		return reported[Key{a.GetAttack().GetSource(), a.GetAttack().GetAttackId()}]
+	}
 	var waiting []*pb.Incident
 	for _, in := range t.dormant {
 		brief := &pb.Incident{Customer: in.GetCustomer(), Mitigations: in.GetMitigations(), Ended: in.GetEnded()}
 		for _, a := range in.GetAttacks() {
 			brief.Attacks = append(brief.Attacks, &pb.AttackSummary{Attack: a.GetAttack()})
 		}
-		if t.hasActiveMitigation(newIncidentRecord(brief)) {
+		if slices.ContainsFunc(in.GetAttacks(), isReported) || t.hasActiveMitigation(newIncidentRecord(brief)) {
 			t.load(in)
 		} else if !t.writes || t.now.Sub(t.writesSince) < ResumeWithin {
 			waiting = append(waiting, in)
 		}
 	}
 	t.dormant = waiting
+}
+
+// collectorsReports returns the keys of the built-in detector's reports in rows. The IDs of other
+// detectors do not identify an attack, because they may use one again.
+func collectorsReports(rows []MergedAttack) map[Key]bool {
+	keys := map[Key]bool{}
+	for i := range rows {
+		for _, report := range rows[i].Reports {
+			if strings.HasPrefix(report.ID, attack.BuiltInPrefix) {
+				keys[report.Key] = true
+			}
+		}
+	}
+	return keys
 }
 
 // retireOldIncidents retires the incidents that can no longer be resumed. An incident whose end nobody
