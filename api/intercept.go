@@ -17,6 +17,8 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/limit"
 	"github.com/tidegate/tidegate/api/internal/scope"
+	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -90,6 +92,11 @@ func (s *Server) authorize(ctx context.Context, method string) (auth.Caller, err
 	isStatus := method == pb.ClusterService_Status_FullMethodName || method == healthpb.Health_Check_FullMethodName
 	if err == nil && s.ctrl.Restoring() && caller.Role != auth.Member && !isStatus {
 		err = apierror.RetryStatus(apierror.ReasonNoLeader, "this node was restored, and serves once all members run; see tidegate cluster status").Err()
+	}
+	if err == nil && caller.Role == auth.OperatorApprover && s.ctrl.State().Level() < policy.Level9 {
+		// A leader that does not know the role would let its holder approve their own request.
+		err = apierror.WithReason(codes.PermissionDenied, string(reason.Level),
+			"the role operator+approver needs cluster level 9: run tidegate cluster finalize when every node runs this version").Err()
 	}
 	return caller, err
 }

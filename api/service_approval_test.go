@@ -230,3 +230,13 @@ func TestOperatorCancelsOnlyOwnRequests(t *testing.T) {
 		}
 	}
 }
+
+func TestCombinedRoleNeedsFinalizedCluster(t *testing.T) {
+	l := newLab(t, "n1")
+	l.fake.Old()
+	l.loadSample()
+	_, err := pb.NewMitigationServiceClient(l.dial("n1", auth.OperatorApprover, "alice")).Start(t.Context(), wideStartRequest("s", false))
+	if status.Code(err) != codes.PermissionDenied || apierror.ErrorReason(err) != string(reason.Level) {
+		t.Errorf("Start() = %v, want a refusal for the cluster's level", err)
+	}
+}
