@@ -93,10 +93,19 @@ func namesObject(text, object string) bool {
 }
 
 // namesPrincipal reports whether text is a principal, its role or name, or the token or account
-// with which it signed in, in any case.
+// with which it signed in, in any case. The name of a role stands only for that role, which includes
+// a combined role that contains it.
 func namesPrincipal(text string, p record.Principal) bool {
-	names := append(strings.Split(p.Who(), "/"), string(p), p.Who(), p.Token(), p.Account())
-	return slices.ContainsFunc(names, func(name string) bool { return name != "" && strings.EqualFold(name, strings.TrimSpace(text)) })
+	text = strings.TrimSpace(text)
+	role, name, _ := strings.Cut(p.Who(), "/")
+	names := append(strings.Split(role, "+"), role)
+	if !auth.Role(strings.ToLower(text)).Valid() {
+		for _, part := range strings.Split(role, "+") {
+			names = append(names, part+"/"+name)
+		}
+		names = slices.Concat(names, strings.Split(name, "/"), []string{string(p), p.Who(), p.Token(), p.Account()})
+	}
+	return slices.ContainsFunc(names, func(name string) bool { return name != "" && strings.EqualFold(name, text) })
 }
 
 // auditObjects returns the objects that a record concerns. An incident is outside the raft log, so
