@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/tidegate/tidegate/api/auth"
@@ -43,9 +44,12 @@ func (s *loadService) diagnose(ctx context.Context, st *policy.State, c *invento
 	if err != nil {
 		return nil, err
 	}
-	// The harm check may find the customer harmed although no attack is listed.
+	// An incident may need a person although no listed attack does, and the harm check may find the
+	// customer harmed although none is listed.
+	urgent := slices.ContainsFunc(attacks.GetAttacks(), func(a *pb.Attack) bool { return a.GetStatus() == incident.NeedsYou })
+	onlyHarmed := len(attacks.GetAttacks()) == 0 && len(attacks.GetHarmed()) > 0
 	for _, in := range s.deps.Traffic.Snapshot() {
-		if in.GetCustomer() == string(c.ID) && in.GetEnded() == nil && len(attacks.GetAttacks()) == 0 && len(attacks.GetHarmed()) > 0 {
+		if in.GetCustomer() == string(c.ID) && in.GetEnded() == nil && (onlyHarmed || !urgent && in.GetStatus() == incident.NeedsYou) {
 			attacks.Attacks = append(attacks.Attacks, health.IncidentAsAttack(incident.ForDisplay(in)))
 		}
 	}

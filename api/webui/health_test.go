@@ -29,12 +29,12 @@ func newSchoolSite(t *testing.T) *site {
 
 func TestFirstScreenCountsCustomers(t *testing.T) {
 	s := newSchoolSite(t)
-	s.checkPage("viewer/vera", "/", "3 customers are fine.", "Emergency stop")
+	s.checkPage("viewer/vera", "/", "3 customers are in doubt: tidegate does not see their traffic.", "Emergency stop")
 	s.observeAt("198.51.100.1", "a", attack.VectorUDPFlood, 1e9)
 	s.observeAt("203.0.113.9", "b", attack.VectorUDPFlood, 1e9)
 	s.attacks.SetHarms([]*pb.Harm{{Customer: "uni-a", Text: "its line is full", Since: timestamppb.Now()}})
-	s.checkPage("viewer/vera", "/", "1 customer needs you, 1 is being checked, 1 is fine.", "École Checking")
-	s.checkPage("customer/uni-a/carl", "/", "!fine", "!École", "!Emergency stop")
+	s.checkPage("viewer/vera", "/", "1 customer needs you, 1 is being checked, 1 is in doubt", "École Checking")
+	s.checkPage("customer/uni-a/carl", "/", "!in doubt", "!École", "!Emergency stop")
 }
 
 func TestCustomerPageBlamesFullTransit(t *testing.T) {

@@ -65,8 +65,8 @@ func Collect(ctx context.Context, api API, cluster *pb.StatusResponse) Facts {
 		ctx, cancel := context.WithTimeout(ctx, linesTimeout)
 		defer cancel()
 		// A node needs no flow store, and the attack list says if the node's store has failed.
-		lines, _ := api.Load.ListLines(ctx, &pb.ListLinesRequest{Limit: MaxLines})
-		f.Lines = lines.GetLines()
+		lines, err := api.Load.ListLines(ctx, &pb.ListLinesRequest{Limit: MaxLines})
+		f.Lines, f.LinesMeasured, f.LinesFailed = lines.GetLines(), lines.GetSampled() != nil, err != nil
 	})
 	all.Wait()
 	return f

@@ -98,6 +98,12 @@ func (f *Facts) doubtAboutCustomers() string {
 		return "a transit circuit is congested"
 	case detection == collectorhealth.Lost || detection == collectorhealth.Unknown:
 		return "attacks may go undetected"
+	case f.Cluster.GetDetection() == nil && !f.LinesMeasured:
+		return "tidegate does not see their traffic"
+	case f.Upstreams == nil:
+		return "the transit circuits could not be checked"
+	case f.LinesFailed:
+		return "their lines could not be checked"
 	case f.Attacks.GetUnchecked() != "":
 		return "harm may go unnoticed"
 	case len(f.Attacks.GetAttacks()) < int(f.Attacks.GetTotal()):

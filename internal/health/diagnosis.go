@@ -147,6 +147,12 @@ func (f *CustomerFacts) checkAttacks() finding {
 			verdict: "an attack may go undetected.", advice: "Check the collectors: tidegate detector status",
 		}
 	}
+	if why := f.Attacks.GetUnchecked(); why != "" {
+		return finding{
+			state: FindingUnknown, text: "unknown: none is reported, but " + why,
+			verdict: "harm may go unnoticed.", advice: "Check the collectors: tidegate detector status",
+		}
+	}
 	return finding{state: FindingOK, text: "none is reported"}
 }
 

@@ -62,6 +62,8 @@ type Facts struct {
 	// customers that are impaired without an attack.
 	Active []*pb.Mitigation
 	Lines  []*pb.LineLoad
+	// LinesMeasured is true if a flow store has provided Lines, and LinesFailed if the call failed.
+	LinesMeasured, LinesFailed bool
 	// Failures holds the reason why a part's response is missing, by the name of the part.
 	Failures map[string]string
 }

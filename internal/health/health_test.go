@@ -57,7 +57,10 @@ func TestSummarize(t *testing.T) {
 		customers string
 	}{
 		{"healthy", func(*Facts) {}, OK, "", allFine},
-		{"no collector and no circuit", func(f *Facts) { f.Cluster.Detection, f.Upstreams.Upstreams = nil, nil }, OK, "", allFine},
+		{"no circuit", func(f *Facts) { f.Upstreams.Upstreams = nil }, OK, "", allFine},
+		{"no collector", func(f *Facts) { f.Cluster.Detection = nil }, OK, "", "10 customers are in doubt: tidegate does not see their traffic."},
+		{"only a flow store", func(f *Facts) { f.Cluster.Detection, f.LinesMeasured = nil, true }, OK, "", allFine},
+		{"the lines are not checked", func(f *Facts) { f.LinesFailed = true }, OK, "", "10 customers are in doubt: their lines could not be checked."},
 		{"a dead node", func(f *Facts) {
 			f.Cluster.Nodes[1], f.Peers.Peers[1].State = &pb.Node{Id: "n2"}, "unknown"
 		}, Warning, "tidegate cluster status", allFine},
@@ -153,6 +156,7 @@ func TestDiagnose(t *testing.T) {
 		{"an attack", func(f *CustomerFacts) { f.Attacks.Attacks = []*pb.Attack{attackOn("a", incident.NeedsYou)} }, CauseAttack, "UDP flood on 192.0.2.1"},
 		{"a stopped attack", func(f *CustomerFacts) { f.Attacks.Attacks = []*pb.Attack{attackOn("a", incident.Protected)} }, CauseNone, "Nothing"},
 		{"an outdated list", func(f *CustomerFacts) { f.Attacks.AsOf = nil }, CauseUnknown, "whether there is an attack"},
+		{"a failed harm check", func(f *CustomerFacts) { f.Attacks.Unchecked = "the flow store failed" }, CauseUnknown, "unnoticed"},
 		{"lost detection", func(f *CustomerFacts) { f.Detection = &pb.DetectionSummary{State: "lost"} }, CauseUnknown, "undetected"},
 		{"a harmful rule", withEffect(&pb.Effect{Harms: true, Service: "udp/53 replies", ServiceLostShare: new(0.9)}), CauseRules, "M1 drops 90 % of udp/53 replies"},
 		{"a harmless rule", withEffect(&pb.Effect{LegitimateLostShare: new(0.0)}), CauseNone, "Nothing"},
