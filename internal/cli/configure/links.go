@@ -231,6 +231,7 @@ func fetchLinkPlan(ctx context.Context, c *client.Client, customer string) (*pb.
 func linksNotifyCommand(a *cli.App) *cobra.Command {
 	var w cli.WriteFlags
 	var req pb.NotifyLinksRequest
+	var customers []string
 	var send bool
 	cmd := a.NewLongRunningCommand("notify", "preview emails to customers about link addresses, or send them with --send",
 		`Customers that send traffic from a link address get an initial email with their traffic statistics,
@@ -244,6 +245,13 @@ Without --send, the command lists the recipients and shows the first email in fu
   tidegate links notify --block links-4 --limit 20 --send --reason "batch 1"`, cli.ExactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			req.Preview = !send
+			for _, text := range customers {
+				if strings.Contains(text, " ") { // A name may contain a comma, but a list of IDs has no space.
+					req.Customers = append(req.Customers, text)
+				} else {
+					req.Customers = append(req.Customers, strings.Split(text, ",")...)
+				}
+			}
 			if send {
 				var err error
 				if req.Reason, err = w.RequireReason(); err != nil {
@@ -258,7 +266,7 @@ Without --send, the command lists the recipients and shows the first email in fu
 			return p.LinkEmails(r, req.GetPreview())
 		})
 	f := cmd.Flags()
-	f.StringSliceVar(&req.Customers, "customer", nil, "email only these customers")
+	f.StringArrayVar(&customers, "customer", nil, "email only these customers")
 	f.StringVar(&req.Block, "block", "", "email only customers with links in this protected block")
 	f.Uint32Var(&req.Limit, "limit", 0, "maximum number of emails, starting with the customers that send the most traffic (default: all)")
 	f.BoolVar(&req.Again, "again", false, "include customers that were emailed in the last two weeks or have agreed on a future date")
