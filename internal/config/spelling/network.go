@@ -96,7 +96,10 @@ func Protocol(text string) (uint8, error) {
 // because some programs write 65001.0 for 65001, which is a different number in asdot notation (RFC
 // 5396).
 func ASN(text string) (uint32, error) {
-	s := strings.TrimPrefix(strings.ToUpper(strings.TrimSpace(text)), "AS")
+	s := strings.TrimSpace(text)
+	if len(s) >= 2 && strings.EqualFold(s[:2], "AS") {
+		s = s[2:]
+	}
 	if high, low, point := strings.Cut(s, "."); point {
 		problem := "contains a dot"
 		h, wrongHigh := strconv.ParseUint(high, 10, 16)
