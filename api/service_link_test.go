@@ -75,13 +75,13 @@ func TestLinkServiceShowsUsagePlansAndFilters(t *testing.T) {
 		`links:{agreed:1 clean:1} blocks:{name:"links-1" prefixes:"198.51.100.0/24" due:"` + (today + 20).String() + `" links:{agreed:1} held_back_by:"uni-a" held_back:1 filter:"counting" filter_since:"` +
 			today.String() + `"} judged:"` + (today - 1).String() + `"`,
 		`prefix:"198.51.100.0/31" customer:"uni-a" customer_name:"University A" pe:"pe1" interface:"xe-0/0/2" block:"links-1" use:LINK_USE_AGREED since:"` + (today - 8).String() +
-			`" last_sent:"` + (today - 1).String() + `" bits_per_second:8000 services:"tcp/443" agreed:"` + plan.GetDeadline() + `" owner:"Kim" due:"` + (today + 20).String() + `"`,
+			`" last_sent:"` + (today - 1).String() + `" bits_per_second:8000 services:"tcp/443" agreed:"` + plan.GetDeadline() + `" owner:"Kim" due:"` + (today + 20).String() + `" since_or_earlier:true`,
 		`prefix:"203.0.113.4/30" customer:"uni-a" customer_name:"University A" pe:"pe1" interface:"xe-0/0/1" use:LINK_USE_CLEAN since:"` + (today - 8).String() + `" agreed:"` +
-			plan.GetDeadline() + `" clean_days:8 owner:"Kim"`,
+			plan.GetDeadline() + `" clean_days:8 owner:"Kim" since_or_earlier:true`,
 		`customer:"uni-a" owner:"Kim" deadline:"` + plan.GetDeadline() + `" moves_to:"203.0.113.9/32"`,
 		// These are the total of links, the links on the second page, and the days of history.
 		"2 1 8",
-		"flows the link is sending traffic; operator/alice the plan was recorded: called; operator/alice block links-1 is due on " + (today + 20).String() + ": plan; operator/alice block links-1 has a counting filter at the edge: ticket 7",
+		"flows the link is sending traffic: this may have begun earlier; operator/alice the plan was recorded: called; operator/alice block links-1 is due on " + (today + 20).String() + ": plan; operator/alice block links-1 has a counting filter at the edge: ticket 7",
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("summary, links, plan, counts and events (-want +got):\n%s", diff)

@@ -498,8 +498,8 @@ func TestCommandsWithoutCluster(t *testing.T) {
 	if err != nil || id.String() != "operator/alice" || cluster != "demo" {
 		t.Errorf("issued certificate: Identity() = %s, %q, %v; want operator/alice, demo, nil", id, cluster, err)
 	}
-	if len(client.ExitCodes()) != 8 {
-		t.Errorf("len(ExitCodes()) = %d, want 8", len(client.ExitCodes()))
+	if len(client.ExitCodes()) != 10 {
+		t.Errorf("len(ExitCodes()) = %d, want 10", len(client.ExitCodes()))
 	}
 }
 

@@ -111,7 +111,7 @@ func TestParseConfigReportsEachInvalidSetting(t *testing.T) {
 		want       []string // expected prefix of each line of the error
 	}{
 		{"an unknown key, with a guess", good + "data-dir: x\n", []string{`n.yaml:4: data-dir: unknown key; did you mean "data_dir"?`}},
-		{"an unknown key like nothing else", good + "zzzzzzzz: x\n", []string{"n.yaml:4: zzzzzzzz: unknown key; valid keys: node, data_dir, api"}},
+		{"an unknown key like nothing else", good + "zzzzzzzz: x\n", []string{"n.yaml:4: zzzzzzzz: unknown key; valid keys: node, data_dir, tls"}},
 		{"an unknown key inside", "node: n1\ndata_dir: d\nbgp:\n  asn: 65001\n  router_id: 192.0.2.1\n  holdtime: 9\n", []string{"n.yaml:6: bgp.holdtime: unknown key"}},
 		{"an unknown key of a member", cluster("    - {id: n1, raft: 127.0.0.1:1, api: 127.0.0.1:2, port: 3}\n"), []string{"n.yaml:9: cluster.members[0].port: unknown key"}},
 		{"a key twice", good + "node: n2\n", []string{"n.yaml:4: node: duplicate key"}},

@@ -220,7 +220,7 @@ func TestFloodIsAttributedToCircuitOnlyFromItsOwnSamples(t *testing.T) {
 	} {
 		analyses := map[string]*transit.Analysis{"transit": {}, "second": {Attributed: true, HasBaseline: true, Received: capacity}}
 		row.change(analyses["second"])
-		c := NewChecker(Deps{Detection: detection, Analysis: func(upstream string) *transit.Analysis { return analyses[upstream] }})
+		c := NewChecker(Deps{Detection: detection, Collectors: learners(), Analysis: func(upstream string) *transit.Analysis { return analyses[upstream] }})
 		check := c.check(t.Context(), s, noon())[0]
 		if got := fmt.Sprint(check.SeenAt, check.AbsentAt); got != row.want {
 			t.Errorf("%s: SeenAt and AbsentAt = %s, want %s", name, got, row.want)
