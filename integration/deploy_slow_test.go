@@ -131,12 +131,14 @@ func TestAnsibleExampleDeploysAndThenChangesNothing(t *testing.T) {
 
 	// install gives a node's namespace a fresh machine, and ends all processes of the previous one.
 	hosts := map[int]*routers.Lab{}
+	installs := 0
 	install := func(n int) {
 		host := hosts[n]
 		must(host.Namespace().Kill())
-		changes, err := os.MkdirTemp(host.Dir(), "machine")
-		must(err, os.WriteFile(changes+".systemctl", []byte(systemctlScript), 0o700))
-		_, err = host.Start(filepath.Base(changes), "unshare", "--mount", "--propagation", "private", "sh", "-c", hostScript, "sh", changes, binary, packaging)
+		installs++
+		changes := filepath.Join(host.Dir(), fmt.Sprintf("machine%d", installs))
+		must(os.Mkdir(changes, 0o700), os.WriteFile(changes+".systemctl", []byte(systemctlScript), 0o700))
+		_, err := host.Start(filepath.Base(changes), "unshare", "--mount", "--propagation", "private", "sh", "-c", hostScript, "sh", changes, binary, packaging)
 		must(err)
 		eventually(t, "the machine is installed", func(context.Context) error {
 			_, err := os.Stat(changes + ".python")

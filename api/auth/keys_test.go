@@ -205,7 +205,7 @@ func TestCAIsTrustedOnlyForItsRoles(t *testing.T) {
 			want = "members"
 		case auth.Detector:
 			want = "detectors"
-		case auth.Admin, auth.Operator, auth.Viewer, auth.Approver, auth.Customer, auth.Router:
+		case auth.Admin, auth.Operator, auth.Viewer, auth.Approver, auth.Customer, auth.Router, auth.OperatorApprover:
 		}
 		for kind, ca := range cas {
 			var hosts []string

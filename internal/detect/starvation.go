@@ -54,12 +54,7 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 	ref.responsive = ref.latest
 
 	recent := a.window(max(seconds/2, ref.maxSpan))
-	silent := ref.silentLargeSenders(recent)
-	if !measured && a.loadFitsLine(carriedLoad) {
-		// Nothing else suggests congestion, so other traffic from a server must not make its finished
-		// download count as starved.
-		maps.Copy(silent, ref.finishedDownloadSenders(recent))
-	}
+	silent := a.finishedSenders(&ref, recent, measured, carriedLoad)
 	isOpen := openConnectionFilter(recent, silent, mayStall)
 	large := ref.largeSenders()
 	trendOf := func(selected func(*sample) bool) trend {
@@ -96,6 +91,18 @@ func (a *analysis) measureStarvation(line *congestion.Assessment, carriedLoad fl
 		level = congestion.Slowed
 	}
 	return level, data.remainingShare
+}
+
+// finishedSenders returns the large senders of ref whose transfers have ended, and were therefore not
+// starved. The argument measured is true if congestion has been measured.
+func (a *analysis) finishedSenders(ref *referenceTraffic, recent sampleWindow, measured bool, carriedLoad float64) map[[16]byte]bool {
+	silent := ref.silentLargeSenders(recent)
+	if !measured && a.loadFitsLine(carriedLoad) {
+		// Nothing else suggests congestion, so other traffic from a server must not make its finished
+		// download count as starved.
+		maps.Copy(silent, ref.finishedDownloadSenders(recent))
+	}
+	return silent
 }
 
 // loadFitsLine reports whether the load leaves room on a line of the stated or assumed capacity.

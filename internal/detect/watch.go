@@ -125,10 +125,8 @@ func (p *attackSignal) syncWatches() {
 // been counted, and sets their faults.
 func (d *Detector) watchDiscards(s *customerState, a *attackState, elapsed float64) {
 	p := a.signals[signatureSignal]
-	restored := p != nil && p.life.Phase == lifecycle.Restored
-	isRunning := func(p *attackSignal) bool { return p != nil && p.life.UnseenFor == 0 }
-	a.filledTransit = a.filledTransit || (d.fillsTransit(s) && slices.ContainsFunc(a.signals[:], isRunning))
-	if !p.affectsLine(a.link) || (restored && !p.isMitigated()) {
+	a.filledTransit = a.filledTransit || (d.fillsTransit(s) && a.isSeenNow())
+	if !p.affectsLine(a.link) || (p.life.Phase == lifecycle.Restored && !p.isMitigated()) {
 		return
 	}
 	delivering, exportPause := d.exporterRhythm(a.exporters)
@@ -173,6 +171,16 @@ func (d *Detector) watchDiscards(s *customerState, a *attackState, elapsed float
 			w.fault = floodUnseenFault
 		}
 	}
+}
+
+// isSeenNow reports whether the traffic of one of the attack's signals was seen in this tick.
+func (a *attackState) isSeenNow() bool {
+	for _, p := range a.signals {
+		if p != nil && p.life.UnseenFor == 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // exporterRhythm reports whether all the given exporters deliver their flows normally, and returns

@@ -55,16 +55,7 @@ func (row *MergedAttack) mayOverloadFirewall() bool {
 // describeStatus returns a sentence, without the final full stop, that explains why the attack has
 // the given status.
 func (row *MergedAttack) describeStatus(v StatusWithReason) string {
-	explanation := format.WithoutOptions(row.Why.Text)
-	switch {
-	case row.Effect.Harms:
-		explanation = row.Effect.DescribeHarm()
-	case row.Mitigation != 0, row.Why.Code == TransitFullCode, row.TargetsUnassignedSpace():
-	case row.Link.IsValid():
-		explanation = "link addresses get no rule"
-	case row.TargetsInfrastructure():
-		explanation = "infrastructure addresses get no rule"
-	}
+	explanation := row.explanation()
 	lacking := ""
 	if row.RoutersMissingRules != "" && row.Why.Code != UnreachedCode {
 		lacking = fmt.Sprintf("; M%d is missing on %s", row.Mitigation, row.RoutersMissingRules)
@@ -118,6 +109,20 @@ func (row *MergedAttack) describeStatus(v StatusWithReason) string {
 	return "No harm is known: " + explanation
 }
 
+// explanation returns the clause that says what the rules do to the attack, or why it has none.
+func (row *MergedAttack) explanation() string {
+	switch {
+	case row.Effect.Harms:
+		return row.Effect.DescribeHarm()
+	case row.Mitigation != 0, row.Why.Code == TransitFullCode, row.TargetsUnassignedSpace():
+	case row.Link.IsValid():
+		return "link addresses get no rule"
+	case row.TargetsInfrastructure():
+		return "infrastructure addresses get no rule"
+	}
+	return format.WithoutOptions(row.Why.Text)
+}
+
 func formatQuietSince(since time.Time) string {
 	return "Quiet since " + since.UTC().Format("15:04:05 UTC")
 }
@@ -141,6 +146,11 @@ func (row *MergedAttack) routersMayNotEnforceRules() bool {
 	return row.mayLackRulesAtIngress() || row.Effect.Contradiction != "" || row.Effect.Stopped
 }
 
+// targetsProtectedAddress reports whether the target is a link, or infrastructure that is in use.
+func (row *MergedAttack) targetsProtectedAddress() bool {
+	return row.Link.IsValid() || (row.TargetsInfrastructure() && !row.TargetsUnassignedSpace())
+}
+
 // nextAction returns the action that an operator should take, as a code and as advice for display.
 // Both are empty if no action is needed.
 func (row *MergedAttack) nextAction(v StatusWithReason, mitigation, target string) (action, advice string) {
@@ -159,7 +169,7 @@ func (row *MergedAttack) nextAction(v StatusWithReason, mitigation, target strin
 		return "", ""
 	case row.State == Awaiting, v.Reason == ApprovalCode:
 		return "approve", "Approve or reject it: tidegate approval show " + mitigation
-	case row.Link.IsValid() || (row.TargetsInfrastructure() && !row.TargetsUnassignedSpace()):
+	case row.targetsProtectedAddress():
 		return "filter_on_routers", "Filter it on the routers: tidegate mitigation suggest --all-links " + target
 	case row.Why.Code == TransitFullCode:
 		return CallProvider, ProviderRequestAdvice(row.FullCircuit)

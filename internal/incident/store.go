@@ -245,9 +245,7 @@ func (store *Store) Add(s *policy.State, sig *attack.Signal, v record.Verdict, n
 		// the detector has restored but no new sample confirms.
 		return
 	default:
-		if since, ok := store.mitigatedSince(s, a); ok && now.Sub(since) > commitTime && now.Sub(since) <= ResumeWithin {
-			a.First = since // An earlier leader has received the first report.
-		}
+		a.First = store.firstReportTime(s, a, now)
 		store.evictIfFull()
 		store.queueChange(k)
 	}
@@ -255,6 +253,15 @@ func (store *Store) Add(s *policy.State, sig *attack.Signal, v record.Verdict, n
 		a.Unlisted = nil
 	}
 	store.attacks[k] = a
+}
+
+// firstReportTime returns when the attack of a new record was first reported, which may have been to
+// an earlier leader.
+func (store *Store) firstReportTime(s *policy.State, a *SignalRecord, now time.Time) time.Time {
+	if since, ok := store.mitigatedSince(s, a); ok && now.Sub(since) > commitTime && now.Sub(since) <= ResumeWithin {
+		return since
+	}
+	return now
 }
 
 // commitTime is the time within which a leader normally stores a report after deciding on it.

@@ -36,8 +36,8 @@ const (
 // KindProgress and ProgressName identify the document that carries the records of commands in an
 // export. It is not stored, and is therefore no Document.
 const (
-	KindProgress DocumentKind = "Progress"
-	ProgressName              = "default"
+	KindProgress = "Progress"
+	ProgressName = "default"
 )
 
 // DocumentRef identifies a document by its kind and name.

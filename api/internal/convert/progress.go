@@ -88,7 +88,7 @@ func AddProgress(r *decide.ApplyRequest, docs []*pb.Document) []reason.Violation
 		if p == nil {
 			continue
 		}
-		v.document = string(inventory.KindProgress) + "/" + p.GetName()
+		v.document = inventory.KindProgress + "/" + p.GetName()
 		if once("name", inventory.KindProgress, inventory.ProgressName); p.GetName() != inventory.ProgressName {
 			v.Add("name", Quote(p.GetName())+" is not the name of the only Progress document", "write name: "+inventory.ProgressName)
 		}
