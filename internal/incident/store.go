@@ -142,6 +142,9 @@ type Store struct {
 	lastTick     time.Time
 	// shortLived holds the reports that both began and ended since the last tick.
 	shortLived []*SignalRecord
+	// endedUnseen holds the mitigations whose attack has ended since the last tick, although this node
+	// had no report of it.
+	endedUnseen []record.MitigationID
 	// namesKnownAt is the time at which this node last knew the IDs of all open incidents.
 	namesKnownAt time.Time
 	// catchUpSince is the time at which this node became leader without knowing the open incidents.
@@ -198,7 +201,7 @@ func (store *Store) Add(s *policy.State, sig *attack.Signal, v record.Verdict, n
 	k := Key{sig.Source, sig.AttackID}
 	if sig.Kind == attack.SignalEnd {
 		if !wasNotEvaluated(v) {
-			store.endReport(s, k, now)
+			store.endReport(s, k, v.Mitigation, now)
 		}
 		return
 	}
@@ -282,11 +285,14 @@ func (store *Store) mitigatedSince(s *policy.State, a *SignalRecord) (time.Time,
 
 // endReport handles the signal that ends an attack. It deletes the report, unless an upstream
 // provider discards the attack, in which case it sets ReportedEnded.
-func (store *Store) endReport(s *policy.State, k Key, now time.Time) {
+func (store *Store) endReport(s *policy.State, k Key, mitigation record.MitigationID, now time.Time) {
 	store.mu.Lock()
 	defer store.mu.Unlock()
 	before, known := store.attacks[k]
 	if !known {
+		if mitigation != 0 && len(store.endedUnseen) < maxPendingChanges {
+			store.endedUnseen = append(store.endedUnseen, mitigation)
+		}
 		return
 	}
 	store.queueChange(k)

@@ -66,7 +66,7 @@ func (store *Store) Tick(s *policy.State, leads bool, now time.Time) {
 		return
 	}
 	store.DropReportsAfterLeaderlessPeriod(s, now)
-	names, shortLived := store.beginTick(now)
+	names, shortLived, endedUnseen := store.beginTick(now)
 	rows := slices.Concat(store.trackedAttacks(s, "", now), store.buildListing(s, shortLived).merged, store.drillAttacks(now))
 	t := store.newTickPass(s, now)
 
@@ -76,6 +76,7 @@ func (store *Store) Tick(s *policy.State, leads bool, now time.Time) {
 	t.summarizeRecentAttacks()
 	opened := t.rekeyMarkedIncidents(store.Harms())
 	t.assignActivities(rows, store.Harms())
+	t.assignLostMitigations(endedUnseen)
 	maps.Copy(opened, t.openIncidents(names))
 	maps.Copy(opened, t.updateIncidents())
 	t.retireOldIncidents()
@@ -171,7 +172,7 @@ func (store *Store) mustWaitForCatchUp(s *policy.State, leads bool, now time.Tim
 	if leads {
 		store.namesKnownAt = now
 	} else {
-		store.shortLived = nil
+		store.shortLived, store.endedUnseen = nil, nil
 	}
 	return false
 }
@@ -184,17 +185,18 @@ func (store *Store) CatchingUp() bool {
 	return !store.catchUpSince.IsZero()
 }
 
-// beginTick removes and returns the previous leader's incident identities, and the reports that both
-// began and ended since the last tick.
-func (store *Store) beginTick(now time.Time) (names map[string]Identity, shortLived []*SignalRecord) {
+// beginTick removes and returns the previous leader's incident identities, the reports that both
+// began and ended since the last tick, and the mitigations whose attack ended without a report.
+func (store *Store) beginTick(now time.Time) (names map[string]Identity, shortLived []*SignalRecord, endedUnseen []record.MitigationID) {
 	store.mu.Lock()
 	defer store.mu.Unlock()
 	names = store.leaderNames
 	store.leaderNames = nil
 	shortLived = store.shortLived
-	store.shortLived = nil
+	endedUnseen = store.endedUnseen
+	store.shortLived, store.endedUnseen = nil, nil
 	store.lastTick = now
-	return names, shortLived
+	return names, shortLived, endedUnseen
 }
 
 // queueIdentities queues new and changed incident identities for sending to the followers.
@@ -278,6 +280,28 @@ func (t *tickPass) assignActivities(rows []MergedAttack, harms []*pb.Harm) {
 	for m := range t.state.Active() {
 		if !reported[m.ID] && m.Announced() {
 			t.assignMitigation(m)
+		}
+	}
+}
+
+// assignLostMitigations assigns those of the given mitigations that no incident has. Their leader
+// failed right after starting them, before it could share the report.
+func (t *tickPass) assignLostMitigations(ids []record.MitigationID) {
+	if len(ids) == 0 {
+		return
+	}
+	recorded := map[record.MitigationID]bool{}
+	for _, r := range t.open {
+		for id := range r.loggedChanges {
+			recorded[id] = true
+		}
+	}
+	for _, id := range ids {
+		m, ok := t.state.Mitigation(id)
+		// The incident of an older mitigation may have been retired.
+		if ok && !recorded[id] && t.now.Sub(t.store.localTime(m.Created)) < ResumeWithin {
+			recorded[id] = true
+			t.getOrAddActivity(incidentKey{kind: kindAttack, customer: m.Customer}, t.store.localTime(AttackStartOf(m))).addMitigation(m)
 		}
 	}
 }
