@@ -25,3 +25,16 @@ func TestAttackWhoseReportWasLostGetsIncident(t *testing.T) {
 		t.Errorf("incident = %v, want an attack with M1 and its target", in)
 	}
 }
+
+// TestAttackStoredAfterTickGetsIncident checks a report that arrives before a tick, is stored after
+// it, as when it waits for an election, and ends before the next one.
+func TestAttackStoredAfterTickGetsIncident(t *testing.T) {
+	c := newSkewedNodes(t, [2]time.Duration{})
+	c.stores[0].Tick(c.raft.State(), true, c.now.Add(100*time.Millisecond))
+	c.signal(attack.VectorDNSAmplification, attack.SignalStart)
+	c.signal(attack.VectorDNSAmplification, attack.SignalEnd)
+	c.stores[0].Tick(c.raft.State(), true, c.now.Add(time.Second))
+	if in := onlyIncident(t, c.stores[0]); !slices.Equal(in.GetMitigations(), []string{"M1"}) {
+		t.Errorf("incident = %v, want one with M1", in)
+	}
+}

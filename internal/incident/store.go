@@ -142,9 +142,8 @@ type Store struct {
 	lastTick     time.Time
 	// shortLived holds the reports that both began and ended since the last tick.
 	shortLived []*SignalRecord
-	// endedUnseen holds the mitigations whose attack has ended since the last tick, although this node
-	// had no report of it.
-	endedUnseen []record.MitigationID
+	// endedMitigations holds the mitigations whose attack has ended since the last tick.
+	endedMitigations []record.MitigationID
 	// namesKnownAt is the time at which this node last knew the IDs of all open incidents.
 	namesKnownAt time.Time
 	// catchUpSince is the time at which this node became leader without knowing the open incidents.
@@ -288,11 +287,11 @@ func (store *Store) mitigatedSince(s *policy.State, a *SignalRecord) (time.Time,
 func (store *Store) endReport(s *policy.State, k Key, mitigation record.MitigationID, now time.Time) {
 	store.mu.Lock()
 	defer store.mu.Unlock()
+	if mitigation != 0 && len(store.endedMitigations) < maxPendingChanges {
+		store.endedMitigations = append(store.endedMitigations, mitigation)
+	}
 	before, known := store.attacks[k]
 	if !known {
-		if mitigation != 0 && len(store.endedUnseen) < maxPendingChanges {
-			store.endedUnseen = append(store.endedUnseen, mitigation)
-		}
 		return
 	}
 	store.queueChange(k)

@@ -66,7 +66,7 @@ func (store *Store) Tick(s *policy.State, leads bool, now time.Time) {
 		return
 	}
 	store.DropReportsAfterLeaderlessPeriod(s, now)
-	names, shortLived, endedUnseen := store.beginTick(now)
+	names, shortLived, endedMitigations := store.beginTick(now)
 	rows := slices.Concat(store.trackedAttacks(s, "", now), store.buildListing(s, shortLived).merged, store.drillAttacks(now))
 	t := store.newTickPass(s, now)
 
@@ -76,7 +76,7 @@ func (store *Store) Tick(s *policy.State, leads bool, now time.Time) {
 	t.summarizeRecentAttacks()
 	opened := t.rekeyMarkedIncidents(store.Harms())
 	t.assignActivities(rows, store.Harms())
-	t.assignLostMitigations(endedUnseen)
+	t.assignLostMitigations(endedMitigations)
 	maps.Copy(opened, t.openIncidents(names))
 	maps.Copy(opened, t.updateIncidents())
 	t.retireOldIncidents()
@@ -172,7 +172,7 @@ func (store *Store) mustWaitForCatchUp(s *policy.State, leads bool, now time.Tim
 	if leads {
 		store.namesKnownAt = now
 	} else {
-		store.shortLived, store.endedUnseen = nil, nil
+		store.shortLived, store.endedMitigations = nil, nil
 	}
 	return false
 }
@@ -186,17 +186,17 @@ func (store *Store) CatchingUp() bool {
 }
 
 // beginTick removes and returns the previous leader's incident identities, the reports that both
-// began and ended since the last tick, and the mitigations whose attack ended without a report.
-func (store *Store) beginTick(now time.Time) (names map[string]Identity, shortLived []*SignalRecord, endedUnseen []record.MitigationID) {
+// began and ended since the last tick, and the mitigations whose attack has ended since then.
+func (store *Store) beginTick(now time.Time) (names map[string]Identity, shortLived []*SignalRecord, endedMitigations []record.MitigationID) {
 	store.mu.Lock()
 	defer store.mu.Unlock()
 	names = store.leaderNames
 	store.leaderNames = nil
 	shortLived = store.shortLived
-	endedUnseen = store.endedUnseen
-	store.shortLived, store.endedUnseen = nil, nil
+	endedMitigations = store.endedMitigations
+	store.shortLived, store.endedMitigations = nil, nil
 	store.lastTick = now
-	return names, shortLived, endedUnseen
+	return names, shortLived, endedMitigations
 }
 
 // queueIdentities queues new and changed incident identities for sending to the followers.
@@ -284,8 +284,8 @@ func (t *tickPass) assignActivities(rows []MergedAttack, harms []*pb.Harm) {
 	}
 }
 
-// assignLostMitigations assigns those of the given mitigations that no incident has. Their leader
-// failed right after starting them, before it could share the report.
+// assignLostMitigations assigns those of the given mitigations that no incident has. No tick has seen
+// their report, because it was lost with a leader, or was stored late and ended at once.
 func (t *tickPass) assignLostMitigations(ids []record.MitigationID) {
 	if len(ids) == 0 {
 		return
@@ -294,6 +294,16 @@ func (t *tickPass) assignLostMitigations(ids []record.MitigationID) {
 	for _, r := range t.open {
 		for id := range r.loggedChanges {
 			recorded[id] = true
+		}
+	}
+	for _, a := range t.active {
+		for _, row := range a.attacks {
+			for _, id := range row.Mitigations {
+				recorded[id] = true
+			}
+		}
+		for _, m := range a.mitigations {
+			recorded[m.ID] = true
 		}
 	}
 	for _, id := range ids {
