@@ -67,8 +67,8 @@ func startWatchedCluster(c *cluster, documents string) *watchedNetwork {
 		m.raft = port()
 		desk := port()
 		rest := port()
-		host := &watchedHost{desk: "https://" + desk, rest: "https://" + rest, flows: freePort(t), answer: freePort(t)}
-		m.extraConfig = fmt.Sprintf("desk: {listen: %q}\nrest: {listen: %q}\nflows: {collector: {url: %q}}\n", desk, rest, "http://"+host.answer)
+		host := &watchedHost{desk: "https://" + desk, rest: "https://" + rest, flows: freePort(t), answer: port()}
+		m.extraConfig = fmt.Sprintf("desk: {listen: %q}\nrest: {listen: %q}\nflows: {collector: {url: %q}}\n", desk, rest, "https://"+host.answer)
 		n.members = append(n.members, m)
 		n.hosts[m] = host
 	}
@@ -96,7 +96,7 @@ func (n *watchedNetwork) startCollectors() {
 		var err error
 		host.collector, err = n.lab.Start("flows-"+m.id, binary, "flows", "--detect", "--detect-config", config, "--name", m.id,
 			"--server", strings.Join(n.as("detector").servers, ","), "--tls-dir", "detector", "--data", m.id+"/flows",
-			"--listen", host.flows, "--answer", host.answer)
+			"--listen", host.flows, "--answer", host.answer, "--answer-tls", m.id+"/tls")
 		if err != nil {
 			n.t.Fatal(err)
 		}
