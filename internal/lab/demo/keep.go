@@ -39,7 +39,7 @@ and press the button for the request. Then send the request to the simulated pro
   tidegate upstream show
   tidegate upstream request %[6]s -o json > %[7]s
 
-Clinic E is attacked at the same time. It permits no automatic rules, so its incident has a prepared
+Clinic E is attacked at the same time. It is still in observe mode, so its incident has a prepared
 rule, which one button starts.
 
 Metrics: http://%s/metrics   Logs: %s

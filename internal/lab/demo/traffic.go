@@ -112,8 +112,8 @@ func laterAttacks() []service {
 	}
 }
 
-// clinicAttack returns an attack on a customer that permits only manual mitigations, so that the
-// detector's rule is prepared for an operator.
+// clinicAttack returns an attack on a customer in observe mode, so that the detector's rule is
+// prepared for an operator.
 func clinicAttack() service {
 	return newService("SSDP amplification", clinicWeb, sim.Stream{PPS: 200e3, Protocol: udp, From: values{{1900}}, Size: values{{280, 420}}, Crowd: 8, Sources: 2500})
 }

@@ -6,7 +6,7 @@ name: Clinic E
 official: [198.18.1.0/24]
 contacts: [it@clinic-e.example]
 capacity: 500Mbps
-mitigation: manual
+detection: {mode: observe}
 ---
 kind: Customer
 id: college-d
