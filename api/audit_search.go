@@ -24,8 +24,7 @@ type auditSearch struct {
 	server *Server
 	state  *policy.State
 	req    *pb.AuditServiceListRequest
-	// target and customer are what the request's field object stands for, if it is an address or
-	// names a customer.
+	// target and customer are set if the request's object filter is an address or a customer.
 	target   netip.Prefix
 	customer string
 	// subjects caches the results of subject, because many records concern the same object.

@@ -66,8 +66,11 @@ func (s *loadService) diagnose(ctx context.Context, st *policy.State, c *invento
 	if active, err = visibleTo(s.Server, who, active); err != nil {
 		return nil, err
 	}
-	f.Now, f.ForCustomer = s.deps.Now(), who.Role == auth.Customer
-	f.Attacks, f.Active, f.Detection = attacks, active.GetMitigations(), s.deps.Collectors.Summary(st)
+	f.Now = s.deps.Now()
+	f.ForCustomer = who.Role == auth.Customer
+	f.Attacks = attacks
+	f.Active = active.GetMitigations()
+	f.Detection = s.deps.Collectors.Summary(st)
 	return health.Diagnose(f), nil
 }
 

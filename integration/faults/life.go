@@ -134,7 +134,8 @@ func (l *Life) Draw() string {
 func (l *Life) Do(ctx context.Context, name string) error {
 	var names []string
 	for _, s := range l.possibleSteps() {
-		if names = append(names, s.name); s.name != name {
+		names = append(names, s.name)
+		if s.name != name {
 			continue
 		}
 		began := time.Now()

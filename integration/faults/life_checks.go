@@ -223,7 +223,8 @@ func (l *Life) checkIncidents(ctx context.Context) error {
 				if incident.GetCustomer() != customerID(a.customer) {
 					continue
 				}
-				if ids = append(ids, incident.GetId()); a.running && incident.GetEnded() != nil {
+				ids = append(ids, incident.GetId())
+				if a.running && incident.GetEnded() != nil {
 					return fmt.Errorf("%s lists %s as ended, but the attack on %v continues", n.id, incident.GetId(), a.target())
 				}
 			}

@@ -23,7 +23,7 @@ const (
 	minNodes, maxNodes = 3, 5
 	// nameReuseDelay is the time after which the guide lets a removed node's name be used again.
 	nameReuseDelay = 15 * time.Second
-	// wrongElectionTime is how long two nodes that must elect nobody get to do so. It covers several
+	// wrongElectionTime is the time allowed for an election that must not succeed. It covers several
 	// election timeouts.
 	wrongElectionTime = 10 * time.Second
 )
@@ -308,7 +308,9 @@ func (l *Life) emptyInOutage(ctx context.Context) error {
 	l.writeMu.Lock()
 	defer l.writeMu.Unlock()
 	order := l.rng.Perm(minNodes)
-	behind, emptied, complete := l.nodes[order[0]], l.nodes[order[1]], l.nodes[order[2]]
+	behind := l.nodes[order[0]]
+	emptied := l.nodes[order[1]]
+	complete := l.nodes[order[2]]
 	return inTurn(
 		func() error { return l.stopNode(ctx, behind) },
 		func() error { return l.writes.change(ctx, l.connections()) },
@@ -483,7 +485,9 @@ func (l *Life) upgrade(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	l.cli, l.onRelease, l.unfinalized = l.cfg.Binary, false, true
+	l.cli = l.cfg.Binary
+	l.onRelease = false
+	l.unfinalized = true
 	if err := each(append(l.otherNodes(leader), leader), func(n *node) error { return l.restartNode(ctx, n, l.cli) }); err != nil {
 		return err
 	}

@@ -109,7 +109,7 @@ func (row *MergedAttack) describeStatus(v StatusWithReason) string {
 	return "No harm is known: " + explanation
 }
 
-// explanation returns the clause that says what the rules do to the attack, or why it has none.
+// explanation describes the effect of the attack's rules, or the reason why it has none.
 func (row *MergedAttack) explanation() string {
 	switch {
 	case row.Effect.Harms:

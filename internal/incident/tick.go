@@ -134,8 +134,8 @@ func collectorsReports(rows []MergedAttack) map[Key]bool {
 	return keys
 }
 
-// retireOldIncidents retires the incidents that can no longer be resumed. An incident whose end nobody
-// has seen stays for as long as it has a mitigation.
+// retireOldIncidents retires the incidents that can no longer be resumed. An incident without a
+// recorded end is kept for as long as it has an active mitigation.
 func (t *tickPass) retireOldIncidents() {
 	for k, r := range t.open {
 		if t.now.Sub(r.lastActive) <= ResumeWithin {

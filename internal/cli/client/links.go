@@ -15,7 +15,8 @@ func (c *Client) LinksOf(ctx context.Context, customer string) ([]*pb.LinkRecord
 			return nil, err
 		}
 		all = append(all, r.GetLinks()...)
-		if req.PageToken = r.GetNextPageToken(); req.GetPageToken() == "" {
+		req.PageToken = r.GetNextPageToken()
+		if req.GetPageToken() == "" {
 			return all, nil
 		}
 	}

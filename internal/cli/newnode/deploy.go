@@ -94,7 +94,7 @@ func (p *ClusterSpec) deploymentTexts(nodes []Node) (map[string]string, error) {
 	return texts, nil
 }
 
-// dropEditedFiles removes from texts the files that somebody has edited, so that the edits stay. It
+// dropEditedFiles removes manually edited files from texts, so that the edits are preserved. It
 // fails if such a file would now be generated differently. It returns the new text of generatedFile.
 func (p *ClusterSpec) dropEditedFiles(texts map[string]string) (string, error) {
 	generated := map[string]string{}

@@ -22,7 +22,7 @@ func (p *ClusterSpec) SetProbes() error {
 }
 
 // editConfig changes the local node's config file, provided that the result is valid. The argument
-// setting is what the operator must write if that fails.
+// setting is the line that the operator must add manually if the change fails.
 func (p *ClusterSpec) editConfig(setting string, change func([]byte) ([]byte, error)) error {
 	data, err := os.ReadFile(p.ConfigFile())
 	if err == nil {

@@ -14,8 +14,8 @@ type timeLayout struct {
 	ext  int64
 }
 
-// Shift returns what time.Now would have returned in place of t if the wall clock had been set
-// forward by d. Unlike t.Add, it leaves the monotonic reading unchanged, as a real step does.
+// Shift returns t with its wall clock reading moved forward by d.
+// Unlike t.Add, it leaves the monotonic reading unchanged, as a real step does.
 // Package time has no way to make such a value.
 func Shift(t time.Time, d time.Duration) time.Time {
 	shifted := t.Add(d)
