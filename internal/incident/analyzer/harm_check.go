@@ -331,8 +331,11 @@ func (h *harmCheck) newCheckJob(s *policy.State, customer *inventory.Customer, c
 		freshBaseline:  !c.hasNoAlert() || began.Sub(c.since) < impact.BaselinePeriod,
 		recentRules:    c.credit > 0 || began.Sub(c.rules.Since) < recentRulesWindow,
 	}
+	// The query runs beside the ticks, which write to c.
+	session := c.session
+	rules := c.rules.Rules
 	query := func(ctx context.Context) (err error) {
-		e.Health, err = c.session.Health(ctx, v, c.rules.Rules, began)
+		e.Health, err = session.Health(ctx, v, rules, began)
 		return err
 	}
 	return job{query, func(err error, now time.Time) {
