@@ -3,7 +3,7 @@
 // (service_*.go), forwarding to the leader, the collection of status from all nodes, and the gRPC
 // server with its interceptors. Package apierror maps errors to gRPC codes, and the internal
 // packages hold the callers' limits, the customer's view and the delivery of rules. Permissions are
-// defined by the role table of package auth, and decisions are made by package policy/decide.
+// defined by the method table of package auth, and decisions are made by package policy/decide.
 //
 // A [Server] serves the API on top of a [Controller], and uses a [Dialer] to reach other nodes.
 // Package internal/node runs the Server. The REST gateway, the webhooks and the command line use
@@ -17,7 +17,7 @@
 //
 // Forwarding: A follower forwards writes, signals and previews to the leader. It authenticates with
 // its own certificate and acts on behalf of the caller, whose role the leader checks again. A call
-// is forwarded at most once.
+// is forwarded at most once. The method table says which calls the interceptor forwards.
 //
 // Usage: [New] starts nothing. [Server.Serve] runs the server until its context ends;
 // alternatively, [Server.GRPC] returns a *grpc.Server for the caller to run. [Server.SetServing]

@@ -24,12 +24,6 @@ func HeavyJSON(text []byte) bool {
 // Limits holds the limits that one node applies to each principal.
 type Limits = limit.Limits
 
-// Lists reports whether method is a list method, that is, one whose responses can be large or
-// expensive to build.
-func Lists(method string) bool {
-	return limit.Lists(method)
-}
-
 // PartSize is the size in bytes above which Invoke splits a request into parts.
 const PartSize = limit.PartSize
 

@@ -31,38 +31,85 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// responsePointer constrains a type parameter to a pointer to the response type T.
-type responsePointer[T any] interface {
-	*T
+// withForwarding wraps the handler next so that a follower forwards calls to the leader, as
+// auth.Table declares for the method. A call that was already forwarded is not forwarded again: the
+// client gets Unavailable and retries.
+//
+// A linearizable call of any method is served by a leader that has just confirmed its leadership.
+// A partitioned leader returns an error, because the other nodes may have committed writes in the
+// meantime.
+func (s *Server) withForwarding(method string, next grpc.UnaryHandler) grpc.UnaryHandler {
+	when := s.auth.Rights[method].Forward
+	return func(ctx context.Context, req any) (resp any, err error) {
+		consistent, err := wantsLinearizable(ctx)
+		if consistent {
+			err = s.ctrl.Barrier(ctx)
+		}
+		if err == nil && when == auth.ForwardAlways {
+			err = s.requireLeader()
+		}
+		if err == nil {
+			resp, err = next(ctx, req)
+			if when == auth.ForwardNever {
+				return resp, err
+			}
+		}
+		follower, ok := errors.AsType[*controller.NotLeaderError](err)
+		if !ok {
+			return resp, err
+		}
+		if resp, err = newResponseFor(method); err != nil {
+			return nil, err
+		}
+		if err := s.forwardToLeader(ctx, follower, method, req, resp); err != nil {
+			return nil, err
+		}
+		s.waitForOwnWrite(ctx, resp)
+		return resp, nil
+	}
 }
 
-// runOrForward calls the function local and returns its result. If that result is a
-// *controller.NotLeaderError, it forwards req to the leader and returns the leader's response. A
-// call that was already forwarded is not forwarded again: the client gets Unavailable and retries.
-func runOrForward[T any, P responsePointer[T]](ctx context.Context, s *Server, method string, req any, local func(context.Context) (P, error)) (P, error) {
-	resp, err := local(ctx)
-	var follower *controller.NotLeaderError
-	if err == nil || !errors.As(err, &follower) {
+// requireLeader returns a *controller.NotLeaderError if this node is not the leader. A handler
+// declared with auth.ForwardIfNeeded returns that error to have its call forwarded.
+func (s *Server) requireLeader() error {
+	if leader, self, known := s.ctrl.Leader(); !self {
+		return &controller.NotLeaderError{Leader: leader, Known: known}
+	}
+	return nil
+}
+
+// runOnLeader calls the function local if this node is the leader, and forwards req otherwise. It is
+// for the few handlers that continue after the leader has answered, or has failed to. All others
+// leave forwarding to the interceptor.
+func runOnLeader[T any](ctx context.Context, s *Server, method string, req any, local func(context.Context) (*T, error)) (resp *T, err error) {
+	if err = s.requireLeader(); err == nil {
+		resp, err = local(ctx)
+	}
+	follower, ok := errors.AsType[*controller.NotLeaderError](err)
+	if !ok {
 		return resp, err
 	}
-	out := P(new(T))
-	if err := s.forwardToLeader(ctx, follower, method, req, out); err != nil {
+	resp = new(T)
+	if err := s.forwardToLeader(ctx, follower, method, req, resp); err != nil {
 		return nil, err
 	}
-	if w, ok := any(out).(interface{ GetWrite() *pb.WriteInfo }); ok {
-		s.waitForIndex(ctx, record.Index(w.GetWrite().GetIndex()))
-	}
-	return out, nil
+	s.waitForOwnWrite(ctx, resp)
+	return resp, nil
 }
 
 // maxApplyWait is how long a follower delays the response to a forwarded write while it waits to
 // apply that write itself.
 const maxApplyWait = time.Second
 
-// waitForIndex waits until this node has applied the log entry at index, so that a client can read
-// its own writes from this node. It gives up after maxApplyWait, because the write has succeeded
-// even if this node lags behind.
-func (s *Server) waitForIndex(ctx context.Context, index record.Index) {
+// waitForOwnWrite waits until this node has applied the write that the leader's response resp
+// reports, if any, so that a client can read its own writes from this node. It gives up after
+// maxApplyWait, because the write has succeeded even if this node lags behind.
+func (s *Server) waitForOwnWrite(ctx context.Context, resp any) {
+	w, ok := resp.(interface{ GetWrite() *pb.WriteInfo })
+	if !ok {
+		return
+	}
+	index := record.Index(w.GetWrite().GetIndex())
 	t := time.NewTimer(maxApplyWait)
 	defer t.Stop()
 	for {
@@ -79,17 +126,6 @@ func (s *Server) waitForIndex(ctx context.Context, index record.Index) {
 			return
 		}
 	}
-}
-
-// runOnLeader is like runOrForward, but calls the function local only if this node is the leader.
-// It is for calls such as previews, which would otherwise succeed on a follower with stale state.
-func runOnLeader[T any, P responsePointer[T]](ctx context.Context, s *Server, method string, req any, local func(context.Context) (P, error)) (P, error) {
-	return runOrForward(ctx, s, method, req, func(ctx context.Context) (P, error) {
-		if leader, self, known := s.ctrl.Leader(); !self {
-			return nil, &controller.NotLeaderError{Leader: leader, Known: known}
-		}
-		return local(ctx)
-	})
 }
 
 // forwardToLeader sends req to the leader on behalf of the caller in ctx, and stores the response
@@ -274,35 +310,6 @@ func wantsLinearizable(ctx context.Context) (bool, error) {
 	v := &convert.Violations{}
 	v.Add(auth.Consistency, "it is not a valid consistency level", "write "+linearizable+", or omit it")
 	return false, v.Err()
-}
-
-// withConsistency wraps next so that a linearizable call of any method is served by a leader that
-// has just confirmed its leadership. A follower forwards the call. A partitioned leader returns an
-// error, because the other nodes may have committed writes in the meantime.
-func (s *Server) withConsistency(method string, next grpc.UnaryHandler) grpc.UnaryHandler {
-	return func(ctx context.Context, req any) (any, error) {
-		asked, err := wantsLinearizable(ctx)
-		if err != nil {
-			return nil, err
-		}
-		if !asked {
-			return next(ctx, req)
-		}
-		var follower *controller.NotLeaderError
-		if err = s.ctrl.Barrier(ctx); err == nil {
-			return next(ctx, req)
-		} else if !errors.As(err, &follower) {
-			return nil, err
-		}
-		out, err := newResponseFor(method)
-		if err != nil {
-			return nil, err
-		}
-		if err := s.forwardToLeader(ctx, follower, method, req, out); err != nil {
-			return nil, err
-		}
-		return out, nil
-	}
 }
 
 // newResponseFor returns an empty response message for a full gRPC method name.

@@ -29,9 +29,9 @@ type writeRequest interface {
 	GetReason() string
 }
 
-// UnaryInterceptor authenticates and authorizes a unary call, enforces the caller's limits, and
-// restricts customers to their own data. It also recovers from panics, maps errors to gRPC codes,
-// updates the metrics and logs writes.
+// UnaryInterceptor authenticates and authorizes a unary call, enforces the caller's limits, forwards
+// the call to the leader if necessary, and restricts customers to their own data. It also recovers
+// from panics, maps errors to gRPC codes, updates the metrics and logs writes.
 func (s *Server) UnaryInterceptor(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 	start := s.deps.Elapsed()
 	ctx, delegated := withDelegatedFlag(ctx)
@@ -55,14 +55,14 @@ func (s *Server) UnaryInterceptor(ctx context.Context, req any, info *grpc.Unary
 	if err == nil {
 		err = s.scopeRequest(caller, req)
 	}
-	if err == nil {
+	if err == nil && s.auth.Rights[info.FullMethod].List {
 		var release func()
-		if release, err = s.limiter.AcquireListSlot(ctx, caller, info.FullMethod); err == nil {
+		if release, err = s.limiter.AcquireListSlot(ctx, caller); err == nil {
 			defer release()
 		}
 	}
 	if err == nil {
-		resp, err = s.callWithRecovery(auth.WithCaller(ctx, caller), req, s.withConsistency(info.FullMethod, next), info.FullMethod)
+		resp, err = s.callWithRecovery(auth.WithCaller(ctx, caller), req, s.withForwarding(info.FullMethod, next), info.FullMethod)
 	}
 	if err == nil {
 		resp, err = s.scopeResponse(caller, resp)

@@ -77,7 +77,7 @@ func (s *Server) admitRESTCall(ctx context.Context, who credentials.AuthInfo, au
 		selectSemaphore = largeRequestSemaphore
 	case isDocumentMethod(method):
 		err = s.limiter.AdmitDocumentRequest(ctx, caller, true)
-	case Lists(method):
+	case s.auth.Rights[method].List:
 		selectSemaphore = func(b *limit.Bucket) *semaphore.Weighted { return b.RestLists }
 	}
 	if selectSemaphore != nil {

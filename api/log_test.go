@@ -73,9 +73,9 @@ func TestRequestValuesAreRedactedInLogs(t *testing.T) {
 	l := newLab(t, "n1")
 	l.loadSample()
 	before := len(l.logs.String())
-	for method, roles := range auth.Table() {
+	for method, declared := range auth.Table() {
 		service, name, _ := strings.Cut(strings.TrimPrefix(method, "/"), "/")
-		if roles[0] == auth.Member || !strings.HasPrefix(service, "tidegate.") {
+		if declared.Roles[0] == auth.Member || !strings.HasPrefix(service, "tidegate.") {
 			continue
 		}
 		d, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(service))
@@ -93,7 +93,7 @@ func TestRequestValuesAreRedactedInLogs(t *testing.T) {
 		req := in.New()
 		fillStringFields(req, secret, 5)
 		// Call as the first role that may use the method, so that the request passes authorization.
-		conn := l.dial("n1", roles[0], "eve")
+		conn := l.dial("n1", declared.Roles[0], "eve")
 		for i, req := range append(requestPerStringField(in, secret), req) {
 			if f := req.Descriptor().Fields().ByName("request_id"); f != nil {
 				// Request IDs are logged on purpose.

@@ -5,7 +5,11 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
+	"path"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -24,34 +28,13 @@ import (
 // Services returns the names of the services whose status the health service reports. The empty
 // name, which stands for the whole node, is not included.
 func Services() []string {
-	return []string{
-		pb.SignalService_ServiceDesc.ServiceName,
-		pb.MitigationService_ServiceDesc.ServiceName,
-		pb.ApprovalService_ServiceDesc.ServiceName,
-		pb.InventoryService_ServiceDesc.ServiceName,
-		pb.RuleService_ServiceDesc.ServiceName,
-		pb.EvidenceService_ServiceDesc.ServiceName,
-		pb.UpstreamService_ServiceDesc.ServiceName,
-		pb.TransitService_ServiceDesc.ServiceName,
-		pb.ScrubberService_ServiceDesc.ServiceName,
-		pb.LoadService_ServiceDesc.ServiceName,
-		pb.AlertService_ServiceDesc.ServiceName,
-		pb.ExceptionService_ServiceDesc.ServiceName,
-		pb.QualificationService_ServiceDesc.ServiceName,
-		pb.RolloutService_ServiceDesc.ServiceName,
-		pb.TrafficService_ServiceDesc.ServiceName,
-		pb.IncidentService_ServiceDesc.ServiceName,
-		pb.DetectionService_ServiceDesc.ServiceName,
-		pb.ProbeService_ServiceDesc.ServiceName,
-		pb.ClusterService_ServiceDesc.ServiceName,
-		pb.AuditService_ServiceDesc.ServiceName,
-		pb.TokenService_ServiceDesc.ServiceName,
-		pb.DeskService_ServiceDesc.ServiceName,
-		pb.CertificateService_ServiceDesc.ServiceName,
-		pb.LinkService_ServiceDesc.ServiceName,
-		pb.MemberService_ServiceDesc.ServiceName,
-		pb.HistoryService_ServiceDesc.ServiceName,
+	services := map[string]bool{}
+	for method := range auth.Table() {
+		if name := path.Dir(method)[1:]; strings.HasPrefix(name, "tidegate.") {
+			services[name] = true
+		}
 	}
+	return slices.Sorted(maps.Keys(services))
 }
 
 // SetServing sets the status that the health service reports for the node and for each service.

@@ -84,40 +84,38 @@ func (s *approvalService) GetApproval(ctx context.Context, req *pb.GetApprovalRe
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	return runOnLeader(ctx, s.Server, pb.ApprovalService_GetApproval_FullMethodName, req, func(ctx context.Context) (*pb.GetApprovalResponse, error) {
-		d, index, err := s.ctrl.Preview(ctx, controller.Command{By: placeholderApprover, Request: &decide.ApproveRequest{Mitigation: id, Order: order}})
-		if err != nil {
-			return nil, err
+	d, index, err := s.ctrl.Preview(ctx, controller.Command{By: placeholderApprover, Request: &decide.ApproveRequest{Mitigation: id, Order: order}})
+	if err != nil {
+		return nil, err
+	}
+	if d.Verdict.Reason.Code == reason.UnknownApproval {
+		return nil, apierror.RefusalError(d)
+	}
+	st := s.ctrl.State()
+	out := &pb.GetApprovalResponse{Verdict: verdictWithCautions(st, d), Plan: convert.PlanProto(d.Plan), Read: s.readInfoAt(st, index)}
+	for _, m := range d.Mitigations {
+		out.After = append(out.After, mitigationProtoWithCost(st, m))
+	}
+	if o, ok := st.Order(order); ok {
+		out.Approval = pendingRequestApprovalProto(o)
+	}
+	if m, ok := st.Mitigation(id); ok {
+		out.Mitigation = mitigationProtoWithCost(st, m)
+		if m.Awaits.Kind != "" && m.Phase != record.Over {
+			out.Approval = mitigationApprovalProto(m)
 		}
-		if d.Verdict.Reason.Code == reason.UnknownApproval {
-			return nil, apierror.RefusalError(d)
+		if req.GetWithImpact() && (m.Awaits.Kind == record.AskStart || m.Awaits.Kind == record.AskStep) {
+			out.Impact = s.estimateImpact(ctx, st, mitigationOfDecision(st, d))
 		}
-		st := s.ctrl.State()
-		out := &pb.GetApprovalResponse{Verdict: verdictWithCautions(st, d), Plan: convert.PlanProto(d.Plan), Read: s.readInfoAt(st, index)}
-		for _, m := range d.Mitigations {
-			out.After = append(out.After, mitigationProtoWithCost(st, m))
-		}
-		if o, ok := st.Order(order); ok {
-			out.Approval = pendingRequestApprovalProto(o)
-		}
-		if m, ok := st.Mitigation(id); ok {
-			out.Mitigation = mitigationProtoWithCost(st, m)
-			if m.Awaits.Kind != "" && m.Phase != record.Over {
-				out.Approval = mitigationApprovalProto(m)
-			}
-			if req.GetWithImpact() && (m.Awaits.Kind == record.AskStart || m.Awaits.Kind == record.AskStep) {
-				out.Impact = s.estimateImpact(ctx, st, mitigationOfDecision(st, d))
-			}
-		}
-		if a := out.GetApproval(); a != nil {
-			caller, _ := auth.CallerFrom(ctx)
-			requester := record.Principal(a.GetBy())
-			mayCancel := auth.Table().Allows(pb.ApprovalService_Reject_FullMethodName, caller.Role) && decide.IsRequester(st, requester, caller.Principal())
-			out.Own = decide.MayBeSamePerson(st, requester, caller.Principal())
-			out.MayReject = mayCancel || callerIsApprover(ctx)
-		}
-		return out, nil
-	})
+	}
+	if a := out.GetApproval(); a != nil {
+		caller, _ := auth.CallerFrom(ctx)
+		requester := record.Principal(a.GetBy())
+		mayCancel := auth.Table().Allows(pb.ApprovalService_Reject_FullMethodName, caller.Role) && decide.IsRequester(st, requester, caller.Principal())
+		out.Own = decide.MayBeSamePerson(st, requester, caller.Principal())
+		out.MayReject = mayCancel || callerIsApprover(ctx)
+	}
+	return out, nil
 }
 
 // callerIsApprover reports whether the caller's role may decide on the requests of others.
@@ -171,45 +169,39 @@ func changedMitigationIDs(out controller.Outcome) []string {
 
 // Approve approves and applies a request that another principal made.
 func (s *approvalService) Approve(ctx context.Context, req *pb.ApproveRequest) (*pb.ApproveResponse, error) {
-	return runOrForward(ctx, s.Server, pb.ApprovalService_Approve_FullMethodName, req, func(ctx context.Context) (*pb.ApproveResponse, error) {
-		out, err := s.submitDecision(ctx, req, func(m record.MitigationID, o record.ApprovalID) decide.Request {
-			return &decide.ApproveRequest{Mitigation: m, Order: o}
-		}, req.GetId())
-		if err != nil {
-			return nil, err
-		}
-		return &pb.ApproveResponse{
-			Verdict: convert.VerdictProto(out.Decision.Verdict), Mitigation: s.affectedMitigation(out), Ids: changedMitigationIDs(out), Plan: convert.PlanProto(out.Decision.Plan), Write: writeInfo(out),
-			StillCarried: s.staleRuleNodesAfterWrite(ctx, &out),
-		}, nil
-	})
+	out, err := s.submitDecision(ctx, req, func(m record.MitigationID, o record.ApprovalID) decide.Request {
+		return &decide.ApproveRequest{Mitigation: m, Order: o}
+	}, req.GetId())
+	if err != nil {
+		return nil, err
+	}
+	return &pb.ApproveResponse{
+		Verdict: convert.VerdictProto(out.Decision.Verdict), Mitigation: s.affectedMitigation(out), Ids: changedMitigationIDs(out), Plan: convert.PlanProto(out.Decision.Plan), Write: writeInfo(out),
+		StillCarried: s.staleRuleNodesAfterWrite(ctx, &out),
+	}, nil
 }
 
 // Reject rejects a request that awaits approval. An operator may reject only their own.
 func (s *approvalService) Reject(ctx context.Context, req *pb.RejectRequest) (*pb.RejectResponse, error) {
-	return runOrForward(ctx, s.Server, pb.ApprovalService_Reject_FullMethodName, req, func(ctx context.Context) (*pb.RejectResponse, error) {
-		out, err := s.submitDecision(ctx, req, func(m record.MitigationID, o record.ApprovalID) decide.Request {
-			return &decide.RejectRequest{Mitigation: m, Order: o, OwnOnly: !callerIsApprover(ctx)}
-		}, req.GetId())
-		if err != nil {
-			return nil, err
-		}
-		return &pb.RejectResponse{Verdict: convert.VerdictProto(out.Decision.Verdict), Mitigation: s.affectedMitigation(out), Write: writeInfo(out)}, nil
-	})
+	out, err := s.submitDecision(ctx, req, func(m record.MitigationID, o record.ApprovalID) decide.Request {
+		return &decide.RejectRequest{Mitigation: m, Order: o, OwnOnly: !callerIsApprover(ctx)}
+	}, req.GetId())
+	if err != nil {
+		return nil, err
+	}
+	return &pb.RejectResponse{Verdict: convert.VerdictProto(out.Decision.Verdict), Mitigation: s.affectedMitigation(out), Write: writeInfo(out)}, nil
 }
 
 // BreakGlass applies a pending request without approval.
 func (s *approvalService) BreakGlass(ctx context.Context, req *pb.BreakGlassRequest) (*pb.BreakGlassResponse, error) {
-	return runOrForward(ctx, s.Server, pb.ApprovalService_BreakGlass_FullMethodName, req, func(ctx context.Context) (*pb.BreakGlassResponse, error) {
-		out, err := s.submitDecision(ctx, req, func(m record.MitigationID, o record.ApprovalID) decide.Request {
-			return &decide.ApproveRequest{Mitigation: m, Order: o, BreakGlass: true}
-		}, req.GetId())
-		if err != nil {
-			return nil, err
-		}
-		return &pb.BreakGlassResponse{
-			Verdict: convert.VerdictProto(out.Decision.Verdict), Mitigation: s.affectedMitigation(out), Ids: changedMitigationIDs(out), Plan: convert.PlanProto(out.Decision.Plan), Write: writeInfo(out),
-			StillCarried: s.staleRuleNodesAfterWrite(ctx, &out),
-		}, nil
-	})
+	out, err := s.submitDecision(ctx, req, func(m record.MitigationID, o record.ApprovalID) decide.Request {
+		return &decide.ApproveRequest{Mitigation: m, Order: o, BreakGlass: true}
+	}, req.GetId())
+	if err != nil {
+		return nil, err
+	}
+	return &pb.BreakGlassResponse{
+		Verdict: convert.VerdictProto(out.Decision.Verdict), Mitigation: s.affectedMitigation(out), Ids: changedMitigationIDs(out), Plan: convert.PlanProto(out.Decision.Plan), Write: writeInfo(out),
+		StillCarried: s.staleRuleNodesAfterWrite(ctx, &out),
+	}, nil
 }

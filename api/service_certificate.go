@@ -101,19 +101,16 @@ func (s *certificateService) RevokeCertificates(ctx context.Context, req *pb.Rev
 	if err := s.checkLockout(ctx, req); err != nil {
 		return nil, err
 	}
-	const method = pb.CertificateService_RevokeCertificates_FullMethodName
-	return runOrForward(ctx, s.Server, method, req, func(ctx context.Context) (*pb.RevokeCertificatesResponse, error) {
-		v := &convert.Violations{}
-		id, err := auth.ParseIdentity(req.GetIdentity())
-		if err != nil || id.Token != "" || id.Account != "" {
-			v.Add("identity", "it is not a valid certificate identity", "write ROLE/NAME, e.g. operator/alice")
-		}
-		out, err := s.submitRequest(ctx, v, req, &decide.RevokeCertificatesRequest{Identity: id.Principal(), Serials: req.GetSerials()})
-		if err != nil {
-			return nil, err
-		}
-		return &pb.RevokeCertificatesResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
-	})
+	v := &convert.Violations{}
+	id, err := auth.ParseIdentity(req.GetIdentity())
+	if err != nil || id.Token != "" || id.Account != "" {
+		v.Add("identity", "it is not a valid certificate identity", "write ROLE/NAME, e.g. operator/alice")
+	}
+	out, err := s.submitRequest(ctx, v, req, &decide.RevokeCertificatesRequest{Identity: id.Principal(), Serials: req.GetSerials()})
+	if err != nil {
+		return nil, err
+	}
+	return &pb.RevokeCertificatesResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
 }
 
 // checkLockout returns an error if req would revoke the certificate of a running node or the

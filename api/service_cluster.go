@@ -450,76 +450,63 @@ type alertService struct {
 
 // TestAlert sends a test alert from the leader, because the leader also sends the real alerts.
 func (s *alertService) TestAlert(ctx context.Context, req *pb.TestAlertRequest) (*pb.TestAlertResponse, error) {
-	const method = pb.AlertService_TestAlert_FullMethodName
 	severity := cmp.Or(req.GetSeverity(), "info")
 	if !slices.Contains([]string{"info", "warning", "page"}, severity) {
 		v := &convert.Violations{}
 		v.Add("severity", convert.Quote(severity)+" is not a severity", "write info, warning or page")
 		return nil, v.Err()
 	}
-	return runOnLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.TestAlertResponse, error) {
-		who, err := authenticatedCaller(ctx)
-		if err != nil {
-			return nil, err
-		}
-		leader, _, _ := s.ctrl.Leader()
-		out := &pb.TestAlertResponse{Node: leader.ID}
-		if s.deps.TestAlert != nil {
-			out.Deliveries = s.deps.TestAlert(ctx, severity, who.Principal().Who())
-		}
-		return out, nil
-	})
+	who, err := authenticatedCaller(ctx)
+	if err != nil {
+		return nil, err
+	}
+	leader, _, _ := s.ctrl.Leader()
+	out := &pb.TestAlertResponse{Node: leader.ID}
+	if s.deps.TestAlert != nil {
+		out.Deliveries = s.deps.TestAlert(ctx, severity, who.Principal().Who())
+	}
+	return out, nil
 }
 
 // Freeze suspends automatic mitigation by policies.
 func (s *clusterService) Freeze(ctx context.Context, req *pb.FreezeRequest) (*pb.FreezeResponse, error) {
-	return runOrForward(ctx, s.Server, pb.ClusterService_Freeze_FullMethodName, req, func(ctx context.Context) (*pb.FreezeResponse, error) {
-		v := &convert.Violations{}
-		out, err := s.submitRequest(ctx, v, req, &decide.FreezeRequest{Duration: v.ParseDuration("duration", req.GetDuration(), false)})
-		if err != nil {
-			return nil, err
-		}
-		return &pb.FreezeResponse{Freeze: convert.FreezeProto(s.ctrl.State()), Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
-	})
+	v := &convert.Violations{}
+	out, err := s.submitRequest(ctx, v, req, &decide.FreezeRequest{Duration: v.ParseDuration("duration", req.GetDuration(), false)})
+	if err != nil {
+		return nil, err
+	}
+	return &pb.FreezeResponse{Freeze: convert.FreezeProto(s.ctrl.State()), Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
 }
 
 // Unfreeze resumes automatic mitigation by policies.
 func (s *clusterService) Unfreeze(ctx context.Context, req *pb.UnfreezeRequest) (*pb.UnfreezeResponse, error) {
-	return runOrForward(ctx, s.Server, pb.ClusterService_Unfreeze_FullMethodName, req, func(ctx context.Context) (*pb.UnfreezeResponse, error) {
-		out, err := s.submitRequest(ctx, &convert.Violations{}, req, &decide.UnfreezeRequest{})
-		if err != nil {
-			return nil, err
-		}
-		return &pb.UnfreezeResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
-	})
+	out, err := s.submitRequest(ctx, &convert.Violations{}, req, &decide.UnfreezeRequest{})
+	if err != nil {
+		return nil, err
+	}
+	return &pb.UnfreezeResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
 }
 
 // QuarantineDetector quarantines a detector, so that its signals are observed but not acted on.
 func (s *clusterService) QuarantineDetector(ctx context.Context, req *pb.QuarantineDetectorRequest) (*pb.QuarantineDetectorResponse, error) {
-	const method = pb.ClusterService_QuarantineDetector_FullMethodName
-	return runOrForward(ctx, s.Server, method, req, func(ctx context.Context) (*pb.QuarantineDetectorResponse, error) {
-		v := &convert.Violations{}
-		v.ValidateDetectorName(req.GetDetector())
-		out, err := s.submitRequest(ctx, v, req, &decide.QuarantineRequest{Source: req.GetDetector(), Duration: v.ParseDuration("duration", req.GetDuration(), false)})
-		if err != nil {
-			return nil, err
-		}
-		return &pb.QuarantineDetectorResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
-	})
+	v := &convert.Violations{}
+	v.ValidateDetectorName(req.GetDetector())
+	out, err := s.submitRequest(ctx, v, req, &decide.QuarantineRequest{Source: req.GetDetector(), Duration: v.ParseDuration("duration", req.GetDuration(), false)})
+	if err != nil {
+		return nil, err
+	}
+	return &pb.QuarantineDetectorResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
 }
 
 // ReleaseDetector ends the quarantine of a detector.
 func (s *clusterService) ReleaseDetector(ctx context.Context, req *pb.ReleaseDetectorRequest) (*pb.ReleaseDetectorResponse, error) {
-	const method = pb.ClusterService_ReleaseDetector_FullMethodName
-	return runOrForward(ctx, s.Server, method, req, func(ctx context.Context) (*pb.ReleaseDetectorResponse, error) {
-		v := &convert.Violations{}
-		v.ValidateDetectorName(req.GetDetector())
-		out, err := s.submitRequest(ctx, v, req, &decide.ReleaseRequest{Source: req.GetDetector()})
-		if err != nil {
-			return nil, err
-		}
-		return &pb.ReleaseDetectorResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
-	})
+	v := &convert.Violations{}
+	v.ValidateDetectorName(req.GetDetector())
+	out, err := s.submitRequest(ctx, v, req, &decide.ReleaseRequest{Source: req.GetDetector()})
+	if err != nil {
+		return nil, err
+	}
+	return &pb.ReleaseDetectorResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
 }
 
 // ListDetectors returns the detectors that started active mitigations or are quarantined, sorted by

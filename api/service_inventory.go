@@ -77,21 +77,22 @@ func (s *inventoryService) Plan(ctx context.Context, req *pb.PlanRequest) (*pb.P
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	return runOnLeader(ctx, s.Server, pb.InventoryService_Plan_FullMethodName, req, func(ctx context.Context) (*pb.PlanResponse, error) {
-		if err := s.checkAgainstCluster(req.GetDocuments(), apply.Documents); err != nil {
-			return nil, err
-		}
-		d, index, err := s.ctrl.Preview(ctx, controller.Command{By: by.Principal(), Request: apply})
-		if err != nil {
-			return nil, err
-		}
-		if len(d.Violations) > 0 {
-			return nil, apierror.RefusalError(d)
-		}
-		resp := &pb.PlanResponse{Verdict: planVerdict(d.Verdict), Plan: s.planProto(s.ctrl.State(), d.Plan, apply.Documents), Read: s.readInfoAt(s.ctrl.State(), index)}
-		resp.StillCarried = s.laggingStaleRuleNodes(ctx, s.rulesMadeStaleByPlan(resp.GetPlan()), delivery.IsAckOverdueOrSessionDown)
-		return resp, nil
-	})
+	if err := s.requireLeader(); err != nil {
+		return nil, err
+	}
+	if err := s.checkAgainstCluster(req.GetDocuments(), apply.Documents); err != nil {
+		return nil, err
+	}
+	d, index, err := s.ctrl.Preview(ctx, controller.Command{By: by.Principal(), Request: apply})
+	if err != nil {
+		return nil, err
+	}
+	if len(d.Violations) > 0 {
+		return nil, apierror.RefusalError(d)
+	}
+	resp := &pb.PlanResponse{Verdict: planVerdict(d.Verdict), Plan: s.planProto(s.ctrl.State(), d.Plan, apply.Documents), Read: s.readInfoAt(s.ctrl.State(), index)}
+	resp.StillCarried = s.laggingStaleRuleNodes(ctx, s.rulesMadeStaleByPlan(resp.GetPlan()), delivery.IsAckOverdueOrSessionDown)
+	return resp, nil
 }
 
 // planVerdict converts the verdict on a plan. Kinds other than refused, retry and pending become
@@ -109,46 +110,44 @@ func (s *inventoryService) Apply(ctx context.Context, req *pb.ApplyRequest) (*pb
 	if err := s.refuseOlderCLI(ctx, req.GetDocuments()); err != nil {
 		return nil, err
 	}
-	return runOrForward(ctx, s.Server, pb.InventoryService_Apply_FullMethodName, req, func(ctx context.Context) (*pb.ApplyResponse, error) {
-		v := &convert.Violations{}
-		cmd, err := newCommand(ctx, v, req)
-		if err != nil {
-			return nil, err
-		}
-		apply := parseApplyRequest(v, req.GetDocuments(), req.GetDeletes(), req.GetPrune(), req.GetAllowRemovals())
-		apply.BreakGlass = req.GetBreakGlass()
-		cmd.Request = apply
-		if err := v.Err(); err != nil {
-			return nil, err
-		}
-		if err := s.checkAgainstCluster(req.GetDocuments(), apply.Documents); err != nil {
-			return nil, err
-		}
-		before := s.ctrl.State()
-		out, err := s.ctrl.Write(ctx, cmd)
-		if err != nil {
-			return nil, err
-		}
-		plan := s.planProto(before, out.Decision.Plan, apply.Documents)
-		var details []protoadapt.MessageV1
-		if plan != nil {
-			details = append(details, protoadapt.MessageV1Of(truncatePlan(plan)))
-		}
-		if err := apierror.RefusalError(out.Decision, details...); err != nil {
-			return nil, err
-		}
-		resp := &pb.ApplyResponse{Plan: plan, Write: writeInfo(out)}
-		if out.Decision.Verdict.Kind == record.AwaitsApproval {
-			resp.Verdict = convert.VerdictProto(out.Decision.Verdict)
-			return resp, nil
-		}
-		rules := s.rulesMadeStaleByPlan(plan)
-		if out.Repeated || slices.ContainsFunc(apply.Documents, canProtectAddresses) && len(plan.GetAdded())+len(plan.GetChanged()) > 0 {
-			rules = s.staleRulesOfAllMitigations()
-		}
-		resp.StillCarried = s.staleRuleNodesAfterEntry(ctx, rules, out.Index)
+	v := &convert.Violations{}
+	cmd, err := newCommand(ctx, v, req)
+	if err != nil {
+		return nil, err
+	}
+	apply := parseApplyRequest(v, req.GetDocuments(), req.GetDeletes(), req.GetPrune(), req.GetAllowRemovals())
+	apply.BreakGlass = req.GetBreakGlass()
+	cmd.Request = apply
+	if err := v.Err(); err != nil {
+		return nil, err
+	}
+	if err := s.checkAgainstCluster(req.GetDocuments(), apply.Documents); err != nil {
+		return nil, err
+	}
+	before := s.ctrl.State()
+	out, err := s.ctrl.Write(ctx, cmd)
+	if err != nil {
+		return nil, err
+	}
+	plan := s.planProto(before, out.Decision.Plan, apply.Documents)
+	var details []protoadapt.MessageV1
+	if plan != nil {
+		details = append(details, protoadapt.MessageV1Of(truncatePlan(plan)))
+	}
+	if err := apierror.RefusalError(out.Decision, details...); err != nil {
+		return nil, err
+	}
+	resp := &pb.ApplyResponse{Plan: plan, Write: writeInfo(out)}
+	if out.Decision.Verdict.Kind == record.AwaitsApproval {
+		resp.Verdict = convert.VerdictProto(out.Decision.Verdict)
 		return resp, nil
-	})
+	}
+	rules := s.rulesMadeStaleByPlan(plan)
+	if out.Repeated || slices.ContainsFunc(apply.Documents, canProtectAddresses) && len(plan.GetAdded())+len(plan.GetChanged()) > 0 {
+		rules = s.staleRulesOfAllMitigations()
+	}
+	resp.StillCarried = s.staleRuleNodesAfterEntry(ctx, rules, out.Index)
+	return resp, nil
 }
 
 // canProtectAddresses reports whether a document can exempt addresses from rules.

@@ -11,7 +11,6 @@ import (
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/record"
-	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 func TestAdviceNamesStoredDocumentsThatWouldBeRefused(t *testing.T) {
@@ -46,11 +45,5 @@ func TestAdviceNamesStoredDocumentsThatWouldBeRefused(t *testing.T) {
 	want := map[string][]string{"router_needs_ibgp": {"outside"}, "health_check_in_clear": {"dc1"}, "ambiguous_exception": {wide.Exception.ID()}}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("advice (-want +got):\n%s", diff)
-	}
-}
-
-func TestListOfIncidentsCountsAsList(t *testing.T) {
-	if method := pb.IncidentService_ListIncidents_FullMethodName; !Lists(method) {
-		t.Errorf("Lists(%q) = false, want true", method)
 	}
 }

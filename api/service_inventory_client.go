@@ -44,7 +44,9 @@ func (s *inventoryService) refuseOlderCLI(ctx context.Context, docs []*pb.Docume
 	// its documents may be out of date, the command line tries another node.
 	leader, leads, known := s.ctrl.Leader()
 	if status := s.ctrl.Status(); !leads && (!status.CaughtUp || status.Behind != "") {
-		return &controller.NotLeaderError{Leader: leader, Known: known}
+		// The interceptor would forward a NotLeaderError, and so bypass this check.
+		unavailable, _ := apierror.StatusOf(&controller.NotLeaderError{Leader: leader, Known: known})
+		return unavailable.Err()
 	}
 	replacements, _ := convert.DocumentsFromProto(docs) // The caller reports invalid documents.
 	var newer []string

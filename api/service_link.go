@@ -262,41 +262,37 @@ func linkNotFound(p netip.Prefix) error {
 // PlanLinks records a renumbering agreement with a customer, or the date by which a block must be
 // free of customer traffic.
 func (s *linkService) PlanLinks(ctx context.Context, req *pb.PlanLinksRequest) (*pb.PlanLinksResponse, error) {
-	return runOrForward(ctx, s.Server, pb.LinkService_PlanLinks_FullMethodName, req, func(ctx context.Context) (*pb.PlanLinksResponse, error) {
-		v := &convert.Violations{}
-		p := req.GetPlan()
-		out, err := s.submitRequest(ctx, v, req, &decide.PlanLinksRequest{
-			Plan: links.Plan{
-				Customer: p.GetCustomer(), Owner: p.GetOwner(), Deadline: v.ParseDate("plan.deadline", p.GetDeadline()), Notes: p.GetNotes(),
-				MovesTo: v.ParsePrefixes("plan.moves_to", p.GetMovesTo()),
-			},
-			Block: req.GetBlock(), Due: v.ParseDate("due", req.GetDue()),
-		})
-		if err != nil {
-			return nil, err
-		}
-		return &pb.PlanLinksResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
+	v := &convert.Violations{}
+	p := req.GetPlan()
+	out, err := s.submitRequest(ctx, v, req, &decide.PlanLinksRequest{
+		Plan: links.Plan{
+			Customer: p.GetCustomer(), Owner: p.GetOwner(), Deadline: v.ParseDate("plan.deadline", p.GetDeadline()), Notes: p.GetNotes(),
+			MovesTo: v.ParsePrefixes("plan.moves_to", p.GetMovesTo()),
+		},
+		Block: req.GetBlock(), Due: v.ParseDate("due", req.GetDue()),
 	})
+	if err != nil {
+		return nil, err
+	}
+	return &pb.PlanLinksResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
 }
 
 // FilterLinks records which kind of filter is installed at the network edge for a block.
 func (s *linkService) FilterLinks(ctx context.Context, req *pb.FilterLinksRequest) (*pb.FilterLinksResponse, error) {
-	return runOrForward(ctx, s.Server, pb.LinkService_FilterLinks_FullMethodName, req, func(ctx context.Context) (*pb.FilterLinksResponse, error) {
-		v := &convert.Violations{}
-		filter := links.Filter(req.GetFilter())
-		switch filter {
-		case "none":
-			filter = links.NoFilter
-		case links.NoFilter:
-			v.Add("filter", "it is missing", "specify the filter type: none, counting or denying")
-		case links.Counting, links.Denying: // Policy rejects any other value.
-		}
-		out, err := s.submitRequest(ctx, v, req, &decide.FilterLinksRequest{Block: req.GetBlock(), Filter: filter})
-		if err != nil {
-			return nil, err
-		}
-		return &pb.FilterLinksResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
-	})
+	v := &convert.Violations{}
+	filter := links.Filter(req.GetFilter())
+	switch filter {
+	case "none":
+		filter = links.NoFilter
+	case links.NoFilter:
+		v.Add("filter", "it is missing", "specify the filter type: none, counting or denying")
+	case links.Counting, links.Denying: // Policy rejects any other value.
+	}
+	out, err := s.submitRequest(ctx, v, req, &decide.FilterLinksRequest{Block: req.GetBlock(), Filter: filter})
+	if err != nil {
+		return nil, err
+	}
+	return &pb.FilterLinksResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
 }
 
 // maxLetterTexts is the number of customer emails whose full text a preview includes.
@@ -305,42 +301,40 @@ const maxLetterTexts = 20
 // NotifyLinks queues emails to customers about their links, for the leader to send. In preview
 // mode, it only returns the emails.
 func (s *linkService) NotifyLinks(ctx context.Context, req *pb.NotifyLinksRequest) (*pb.NotifyLinksResponse, error) {
-	return runOrForward(ctx, s.Server, pb.LinkService_NotifyLinks_FullMethodName, req, func(ctx context.Context) (*pb.NotifyLinksResponse, error) {
-		st := s.ctrl.State()
-		if _, ok := st.Block(req.GetBlock()); req.GetBlock() != "" && !ok {
-			return nil, &apierror.NotFoundError{Message: "there is no protected block " + convert.Quote(req.GetBlock()), Code: reason.UnknownBlock}
+	st := s.ctrl.State()
+	if _, ok := st.Block(req.GetBlock()); req.GetBlock() != "" && !ok {
+		return nil, &apierror.NotFoundError{Message: "there is no protected block " + convert.Quote(req.GetBlock()), Code: reason.UnknownBlock}
+	}
+	queue := &decide.QueueLettersRequest{Block: req.GetBlock(), Again: req.GetAgain(), Most: req.GetLimit()}
+	for _, c := range req.GetCustomers() {
+		id := inventory.CustomerID(c)
+		if _, ok := st.Customer(id); !ok {
+			return nil, apierror.CustomerNotFound(st, c)
 		}
-		queue := &decide.QueueLettersRequest{Block: req.GetBlock(), Again: req.GetAgain(), Most: req.GetLimit()}
-		for _, c := range req.GetCustomers() {
-			id := inventory.CustomerID(c)
-			if _, ok := st.Customer(id); !ok {
-				return nil, apierror.CustomerNotFound(st, c)
-			}
-			if !slices.Contains(queue.Customers, id) {
-				queue.Customers = append(queue.Customers, id)
-			}
+		if !slices.Contains(queue.Customers, id) {
+			queue.Customers = append(queue.Customers, id)
 		}
-		due, without := decide.LettersDue(st, queue, links.DayOf(st.At()))
-		out := &pb.NotifyLinksResponse{Without: without}
-		for _, l := range due {
-			out.Letters = append(out.Letters, &pb.LinkLetter{Customer: string(l.Customer.ID), Kind: l.Kind, To: l.To})
-		}
-		if s.deps.Letters == nil {
-			out.Problem = apierror.NoMailText
-		}
-		if req.GetPreview() {
-			return out, s.addEmailTexts(st, due, out.GetLetters())
-		}
-		if out.GetProblem() != "" {
-			return nil, apierror.WithReason(codes.FailedPrecondition, apierror.ReasonNoMail, out.GetProblem()).Err()
-		}
-		w, err := s.submitRequest(ctx, &convert.Violations{}, req, queue)
-		if err != nil {
-			return nil, err
-		}
-		out.Write = writeInfo(w)
-		return out, nil
-	})
+	}
+	due, without := decide.LettersDue(st, queue, links.DayOf(st.At()))
+	out := &pb.NotifyLinksResponse{Without: without}
+	for _, l := range due {
+		out.Letters = append(out.Letters, &pb.LinkLetter{Customer: string(l.Customer.ID), Kind: l.Kind, To: l.To})
+	}
+	if s.deps.Letters == nil {
+		out.Problem = apierror.NoMailText
+	}
+	if req.GetPreview() {
+		return out, s.addEmailTexts(st, due, out.GetLetters())
+	}
+	if out.GetProblem() != "" {
+		return nil, apierror.WithReason(codes.FailedPrecondition, apierror.ReasonNoMail, out.GetProblem()).Err()
+	}
+	w, err := s.submitRequest(ctx, &convert.Violations{}, req, queue)
+	if err != nil {
+		return nil, err
+	}
+	out.Write = writeInfo(w)
+	return out, nil
 }
 
 // addEmailTexts renders the subject and body of the first maxLetterTexts emails that are due, and

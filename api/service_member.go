@@ -33,33 +33,31 @@ const joinCheckTimeout = 5 * time.Second
 // Join adds a node to the cluster. The node must present a member certificate with its name, and
 // report that it is waiting to join.
 func (s *clusterService) Join(ctx context.Context, req *pb.JoinRequest) (*pb.JoinResponse, error) {
-	return runOnLeader(ctx, s.Server, pb.ClusterService_Join_FullMethodName, req, func(ctx context.Context) (*pb.JoinResponse, error) {
-		v := &convert.Violations{}
-		cmd, err := newCommand(ctx, v, req)
-		if err != nil {
+	v := &convert.Violations{}
+	cmd, err := newCommand(ctx, v, req)
+	if err != nil {
+		return nil, err
+	}
+	v.ValidateMemberName("name", req.GetName())
+	if err := CheckCalled(req.GetApiAddress()); err != nil {
+		v.Add("api_address", err.Error(),
+			"write the host:port at which the other nodes reach the node's gRPC API, such as 192.0.2.4:7400")
+	}
+	if err := v.Err(); err != nil {
+		return nil, err
+	}
+	m := record.Member{Name: req.GetName(), APIAddress: req.GetApiAddress()}
+	if _, repeated := s.ctrl.State().Result(cmd.RequestID); !repeated {
+		if m.RaftAddress, err = s.validateJoiningNode(ctx, controller.Member{ID: m.Name, APIAddress: m.APIAddress}); err != nil {
 			return nil, err
 		}
-		v.ValidateMemberName("name", req.GetName())
-		if err := CheckCalled(req.GetApiAddress()); err != nil {
-			v.Add("api_address", err.Error(),
-				"write the host:port at which the other nodes reach the node's gRPC API, such as 192.0.2.4:7400")
-		}
-		if err := v.Err(); err != nil {
-			return nil, err
-		}
-		m := record.Member{Name: req.GetName(), APIAddress: req.GetApiAddress()}
-		if _, repeated := s.ctrl.State().Result(cmd.RequestID); !repeated {
-			if m.RaftAddress, err = s.validateJoiningNode(ctx, controller.Member{ID: m.Name, APIAddress: m.APIAddress}); err != nil {
-				return nil, err
-			}
-		}
-		cmd.Request = &decide.JoinRequest{Member: m}
-		out, err := s.submitCommand(ctx, cmd)
-		if err != nil {
-			return nil, err
-		}
-		return &pb.JoinResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
-	})
+	}
+	cmd.Request = &decide.JoinRequest{Member: m}
+	out, err := s.submitCommand(ctx, cmd)
+	if err != nil {
+		return nil, err
+	}
+	return &pb.JoinResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
 }
 
 // validateJoiningNode queries the node m, checks that it can join the cluster, and returns its raft
@@ -150,101 +148,93 @@ func isLoopback(address string) bool {
 
 // Remove removes a member from the cluster.
 func (s *clusterService) Remove(ctx context.Context, req *pb.RemoveRequest) (*pb.RemoveResponse, error) {
-	return runOrForward(ctx, s.Server, pb.ClusterService_Remove_FullMethodName, req, func(ctx context.Context) (*pb.RemoveResponse, error) {
-		v := &convert.Violations{}
-		cmd, err := newCommand(ctx, v, req)
-		if err != nil {
-			return nil, err
-		}
-		v.ValidateMemberName("name", req.GetName())
-		if err := v.Err(); err != nil {
-			return nil, err
-		}
-		cmd.Request = &decide.RemoveRequest{Name: req.GetName()}
-		latest := s.ctrl.SilentAtLatest()
-		out, err := s.submitCommand(ctx, cmd)
-		if err != nil {
-			return nil, err
-		}
-		resp := &pb.RemoveResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}
-		if out.Decision.Verdict.Kind == record.Ended {
-			resp.SilentAtLatest = convert.TimeProto(latest)
-			resp.Text += fmt.Sprintf(". The node withdraws its routes as soon as it learns of the removal; if it is unreachable, "+
-				"routers may keep them until %s", latest.UTC().Format(time.RFC3339))
-		}
-		return resp, nil
-	})
+	v := &convert.Violations{}
+	cmd, err := newCommand(ctx, v, req)
+	if err != nil {
+		return nil, err
+	}
+	v.ValidateMemberName("name", req.GetName())
+	if err := v.Err(); err != nil {
+		return nil, err
+	}
+	cmd.Request = &decide.RemoveRequest{Name: req.GetName()}
+	latest := s.ctrl.SilentAtLatest()
+	out, err := s.submitCommand(ctx, cmd)
+	if err != nil {
+		return nil, err
+	}
+	resp := &pb.RemoveResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}
+	if out.Decision.Verdict.Kind == record.Ended {
+		resp.SilentAtLatest = convert.TimeProto(latest)
+		resp.Text += fmt.Sprintf(". The node withdraws its routes as soon as it learns of the removal; if it is unreachable, "+
+			"routers may keep them until %s", latest.UTC().Format(time.RFC3339))
+	}
+	return resp, nil
 }
 
 // TransferLeader transfers raft leadership to another member. It commits the request to the log
 // before it starts the transfer.
 func (s *clusterService) TransferLeader(ctx context.Context, req *pb.TransferLeaderRequest) (*pb.TransferLeaderResponse, error) {
-	const method = pb.ClusterService_TransferLeader_FullMethodName
-	return runOrForward(ctx, s.Server, method, req, func(ctx context.Context) (*pb.TransferLeaderResponse, error) {
-		v := &convert.Violations{}
-		cmd, err := newCommand(ctx, v, req)
-		if err != nil {
-			return nil, err
+	v := &convert.Violations{}
+	cmd, err := newCommand(ctx, v, req)
+	if err != nil {
+		return nil, err
+	}
+	if req.GetTo() != "" {
+		v.ValidateMemberName("to", req.GetTo())
+	}
+	if err := v.Err(); err != nil {
+		return nil, err
+	}
+	cmd.Request = &decide.MoveLeaderRequest{To: req.GetTo()}
+	out, err := s.submitCommand(ctx, cmd)
+	if err != nil {
+		return nil, err
+	}
+	resp := &pb.TransferLeaderResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}
+	if !out.Repeated && len(out.Decision.Changes) > 0 {
+		ctx, cancel := context.WithTimeout(ctx, s.cfg.ForwardTimeout)
+		defer cancel()
+		if err := s.ctrl.Transfer(ctx, req.GetTo()); err != nil {
+			// The code must not be Unavailable: clients would retry automatically, and the
+			// request ID has already been used.
+			return nil, apierror.WithReason(codes.FailedPrecondition, apierror.ReasonNotApplied,
+				fmt.Sprintf("cannot transfer leadership (%v): check which node is the leader, and try again", err)).Err()
 		}
-		if req.GetTo() != "" {
-			v.ValidateMemberName("to", req.GetTo())
-		}
-		if err := v.Err(); err != nil {
-			return nil, err
-		}
-		cmd.Request = &decide.MoveLeaderRequest{To: req.GetTo()}
-		out, err := s.submitCommand(ctx, cmd)
-		if err != nil {
-			return nil, err
-		}
-		resp := &pb.TransferLeaderResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}
-		if !out.Repeated && len(out.Decision.Changes) > 0 {
-			ctx, cancel := context.WithTimeout(ctx, s.cfg.ForwardTimeout)
-			defer cancel()
-			if err := s.ctrl.Transfer(ctx, req.GetTo()); err != nil {
-				// The code must not be Unavailable: clients would retry automatically, and the
-				// request ID has already been used.
-				return nil, apierror.WithReason(codes.FailedPrecondition, apierror.ReasonNotApplied,
-					fmt.Sprintf("cannot transfer leadership (%v): check which node is the leader, and try again", err)).Err()
-			}
-		}
-		if m, _, known := s.ctrl.Leader(); known {
-			resp.Leader = m.ID
-			resp.Text += "; " + m.ID + " is the leader"
-		}
-		return resp, nil
-	})
+	}
+	if m, _, known := s.ctrl.Leader(); known {
+		resp.Leader = m.ID
+		resp.Text += "; " + m.ID + " is the leader"
+	}
+	return resp, nil
 }
 
 // FinalizeLevel raises the cluster level to the highest that this node supports, provided that all
 // other members support it too.
 func (s *clusterService) FinalizeLevel(ctx context.Context, req *pb.FinalizeLevelRequest) (*pb.FinalizeLevelResponse, error) {
-	const method = pb.ClusterService_FinalizeLevel_FullMethodName
-	return runOnLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.FinalizeLevelResponse, error) {
-		v := &convert.Violations{}
-		cmd, err := newCommand(ctx, v, req)
-		if err != nil {
+	v := &convert.Violations{}
+	cmd, err := newCommand(ctx, v, req)
+	if err != nil {
+		return nil, err
+	}
+	if err := v.Err(); err != nil {
+		return nil, err
+	}
+	if s.ctrl.State().Level() < policy.LevelMax {
+		if err := s.checkAllNodesSupport(ctx, policy.LevelMax); err != nil {
 			return nil, err
 		}
-		if err := v.Err(); err != nil {
-			return nil, err
-		}
-		if s.ctrl.State().Level() < policy.LevelMax {
-			if err := s.checkAllNodesSupport(ctx, policy.LevelMax); err != nil {
-				return nil, err
-			}
-		}
-		cmd.Request = &decide.FinalizeRequest{Level: policy.LevelMax}
-		out, err := s.submitCommand(ctx, cmd)
-		if err != nil {
-			return nil, err
-		}
-		st := s.ctrl.State()
-		return &pb.FinalizeLevelResponse{
-			Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text, Level: uint32(st.Level()),
-			Advice: rollout.Advice(st, s.deps.Collectors.Detectors()),
-		}, nil
-	})
+	}
+	cmd.Request = &decide.FinalizeRequest{Level: policy.LevelMax}
+	out, err := s.submitCommand(ctx, cmd)
+	if err != nil {
+		return nil, err
+	}
+	st := s.ctrl.State()
+	return &pb.FinalizeLevelResponse{
+		Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text, Level: uint32(st.Level()),
+		Advice: rollout.Advice(st, s.deps.Collectors.Detectors()),
+	}, nil
 }
 
 // checkAllNodesSupport returns an error unless every member responds and supports the given cluster

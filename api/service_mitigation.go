@@ -37,47 +37,43 @@ type mitigationService struct {
 
 // Start starts a manual mitigation.
 func (s *mitigationService) Start(ctx context.Context, req *pb.StartRequest) (*pb.StartResponse, error) {
-	return runOrForward(ctx, s.Server, pb.MitigationService_Start_FullMethodName, req, func(ctx context.Context) (*pb.StartResponse, error) {
-		v := &convert.Violations{}
-		cmd, err := newCommand(ctx, v, req)
-		if err != nil {
+	v := &convert.Violations{}
+	cmd, err := newCommand(ctx, v, req)
+	if err != nil {
+		return nil, err
+	}
+	r := convert.StartRequest(v, req)
+	if by, _ := auth.CallerFrom(ctx); v.Err() == nil {
+		if err := apierror.RefusalError(s.refuseSourceNearProtected(by, r.Match)); err != nil {
 			return nil, err
 		}
-		r := convert.StartRequest(v, req)
-		if by, _ := auth.CallerFrom(ctx); v.Err() == nil {
-			if err := apierror.RefusalError(s.refuseSourceNearProtected(by, r.Match)); err != nil {
-				return nil, err
-			}
-		}
-		r.AtOnce = s.skipCanaryReason(ctx, req.GetAtOnce(), r.CanaryMatch(), r.Action)
-		cmd.Request = r
-		out, m, err := s.submitMitigationCommand(ctx, v, cmd)
-		if err != nil {
-			return nil, err
-		}
-		verdict := verdictWithCautions(s.ctrl.State(), out.Decision)
-		s.addProviderAdviceToRefusal(ctx, verdict, r)
-		return &pb.StartResponse{Verdict: verdict, Mitigation: m, Write: writeInfo(out), StillCarried: s.staleRuleNodesAfterWrite(ctx, &out)}, nil
-	})
+	}
+	r.AtOnce = s.skipCanaryReason(ctx, req.GetAtOnce(), r.CanaryMatch(), r.Action)
+	cmd.Request = r
+	out, m, err := s.submitMitigationCommand(ctx, v, cmd)
+	if err != nil {
+		return nil, err
+	}
+	verdict := verdictWithCautions(s.ctrl.State(), out.Decision)
+	s.addProviderAdviceToRefusal(ctx, verdict, r)
+	return &pb.StartResponse{Verdict: verdict, Mitigation: m, Write: writeInfo(out), StillCarried: s.staleRuleNodesAfterWrite(ctx, &out)}, nil
 }
 
 // Change replaces a running mitigation with a modified one.
 func (s *mitigationService) Change(ctx context.Context, req *pb.ChangeRequest) (*pb.ChangeResponse, error) {
-	return runOrForward(ctx, s.Server, pb.MitigationService_Change_FullMethodName, req, func(ctx context.Context) (*pb.ChangeResponse, error) {
-		v := &convert.Violations{}
-		cmd, err := newCommand(ctx, v, req)
-		if err != nil {
-			return nil, err
-		}
-		r := convert.ChangeRequest(v, s.ctrl.State(), req)
-		r.AtOnce = s.skipCanaryReason(ctx, req.GetAtOnce(), r.Match, r.Action)
-		cmd.Request = r
-		out, m, err := s.submitMitigationCommand(ctx, v, cmd)
-		if err != nil {
-			return nil, err
-		}
-		return &pb.ChangeResponse{Verdict: verdictWithCautions(s.ctrl.State(), out.Decision), Mitigation: m, Write: writeInfo(out), StillCarried: s.staleRuleNodesAfterWrite(ctx, &out)}, nil
-	})
+	v := &convert.Violations{}
+	cmd, err := newCommand(ctx, v, req)
+	if err != nil {
+		return nil, err
+	}
+	r := convert.ChangeRequest(v, s.ctrl.State(), req)
+	r.AtOnce = s.skipCanaryReason(ctx, req.GetAtOnce(), r.Match, r.Action)
+	cmd.Request = r
+	out, m, err := s.submitMitigationCommand(ctx, v, cmd)
+	if err != nil {
+		return nil, err
+	}
+	return &pb.ChangeResponse{Verdict: verdictWithCautions(s.ctrl.State(), out.Decision), Mitigation: m, Write: writeInfo(out), StillCarried: s.staleRuleNodesAfterWrite(ctx, &out)}, nil
 }
 
 // verdictWithCautions converts the verdict on an operator request. It adds a caution if the
@@ -158,26 +154,27 @@ func (s *mitigationService) Preview(ctx context.Context, req *pb.PreviewRequest)
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	return runOnLeader(ctx, s.Server, pb.MitigationService_Preview_FullMethodName, req, func(ctx context.Context) (*pb.PreviewResponse, error) {
-		why := cmp.Or(req.GetStart().GetReason(), req.GetChange().GetReason())
-		d, index, err := s.ctrl.Preview(ctx, controller.Command{By: by.Principal(), Reason: why, Request: order})
-		if err != nil {
-			return nil, err
+	if err := s.requireLeader(); err != nil {
+		return nil, err
+	}
+	why := cmp.Or(req.GetStart().GetReason(), req.GetChange().GetReason())
+	d, index, err := s.ctrl.Preview(ctx, controller.Command{By: by.Principal(), Reason: why, Request: order})
+	if err != nil {
+		return nil, err
+	}
+	if len(d.Violations) > 0 {
+		return nil, apierror.RefusalError(d)
+	}
+	st := s.ctrl.State()
+	out := &pb.PreviewResponse{Verdict: verdictWithCautions(st, d), Read: s.readInfoAt(st, index)}
+	s.addProviderAdviceToRefusal(ctx, out.GetVerdict(), order)
+	if m := mitigationOfDecision(st, d); m != nil {
+		out.Mitigation = mitigationProtoWithCost(st, m)
+		if req.GetWithImpact() {
+			out.Impact = s.estimateImpact(ctx, st, m)
 		}
-		if len(d.Violations) > 0 {
-			return nil, apierror.RefusalError(d)
-		}
-		st := s.ctrl.State()
-		out := &pb.PreviewResponse{Verdict: verdictWithCautions(st, d), Read: s.readInfoAt(st, index)}
-		s.addProviderAdviceToRefusal(ctx, out.GetVerdict(), order)
-		if m := mitigationOfDecision(st, d); m != nil {
-			out.Mitigation = mitigationProtoWithCost(st, m)
-			if req.GetWithImpact() {
-				out.Impact = s.estimateImpact(ctx, st, m)
-			}
-		}
-		return out, nil
-	})
+	}
+	return out, nil
 }
 
 // Get returns one mitigation. On request, it adds what the routers have reported about its rules,
@@ -326,65 +323,61 @@ func (s *mitigationService) Extend(ctx context.Context, req *pb.ExtendRequest) (
 	if callerLevel(ctx) < policy.Level9 {
 		req.Shorten = true // Such a command line has --shorten, but does not send it.
 	}
-	return runOrForward(ctx, s.Server, pb.MitigationService_Extend_FullMethodName, req, func(ctx context.Context) (*pb.ExtendResponse, error) {
-		v := &convert.Violations{}
-		cmd, err := newCommand(ctx, v, req)
-		if err != nil {
-			return nil, err
+	v := &convert.Violations{}
+	cmd, err := newCommand(ctx, v, req)
+	if err != nil {
+		return nil, err
+	}
+	r := &decide.ExtendRequest{ID: v.ParseMitigationID("id", req.GetId()), By: v.ParseDuration("by", req.GetBy(), false), NotSooner: !req.GetShorten()}
+	r.Lifetime = v.ParseDuration("lifetime", req.GetLifetime(), req.GetBy() == nil)
+	before, _ := s.ctrl.State().Mitigation(r.ID)
+	cmd.Request = r
+	out, m, err := s.submitMitigationCommand(ctx, v, cmd)
+	if err != nil {
+		return nil, err
+	}
+	resp := &pb.ExtendResponse{Mitigation: m, Write: writeInfo(out)}
+	if before != nil && !out.Repeated {
+		// Compare the expiry only for a new request. For a repeated one, the mitigation may no
+		// longer be stored.
+		if sooner := before.Expires.Sub(m.GetExpires().AsTime()); sooner >= time.Second {
+			resp.Caution = fmt.Sprintf("%s ends %s sooner than before", m.GetId(), reason.Span(sooner.Truncate(time.Second)))
+			resp.StillCarried = s.staleRuleNodesAfterEntry(ctx, s.staleRulesOf([]*record.Mitigation{before}), out.Index)
 		}
-		r := &decide.ExtendRequest{ID: v.ParseMitigationID("id", req.GetId()), By: v.ParseDuration("by", req.GetBy(), false), NotSooner: !req.GetShorten()}
-		r.Lifetime = v.ParseDuration("lifetime", req.GetLifetime(), req.GetBy() == nil)
-		before, _ := s.ctrl.State().Mitigation(r.ID)
-		cmd.Request = r
-		out, m, err := s.submitMitigationCommand(ctx, v, cmd)
-		if err != nil {
-			return nil, err
-		}
-		resp := &pb.ExtendResponse{Mitigation: m, Write: writeInfo(out)}
-		if before != nil && !out.Repeated {
-			// Compare the expiry only for a new request. For a repeated one, the mitigation may no
-			// longer be stored.
-			if sooner := before.Expires.Sub(m.GetExpires().AsTime()); sooner >= time.Second {
-				resp.Caution = fmt.Sprintf("%s ends %s sooner than before", m.GetId(), reason.Span(sooner.Truncate(time.Second)))
-				resp.StillCarried = s.staleRuleNodesAfterEntry(ctx, s.staleRulesOf([]*record.Mitigation{before}), out.Index)
-			}
-		}
-		if out.Decision.Verdict.Kind == record.AwaitsApproval {
-			resp.Verdict = convert.VerdictProto(out.Decision.Verdict)
-		}
-		return resp, nil
-	})
+	}
+	if out.Decision.Verdict.Kind == record.AwaitsApproval {
+		resp.Verdict = convert.VerdictProto(out.Decision.Verdict)
+	}
+	return resp, nil
 }
 
 // Withdraw ends one mitigation.
 func (s *mitigationService) Withdraw(ctx context.Context, req *pb.WithdrawRequest) (*pb.WithdrawResponse, error) {
-	return runOrForward(ctx, s.Server, pb.MitigationService_Withdraw_FullMethodName, req, func(ctx context.Context) (*pb.WithdrawResponse, error) {
-		v := &convert.Violations{}
-		cmd, err := newCommand(ctx, v, req)
-		if err != nil {
-			return nil, err
+	v := &convert.Violations{}
+	cmd, err := newCommand(ctx, v, req)
+	if err != nil {
+		return nil, err
+	}
+	id := v.ParseMitigationID("id", req.GetId())
+	withdrawal := &decide.WithdrawRequest{ID: id, LegitimateFor: v.ParseExceptionLifetime(req)}
+	if m, ok := s.ctrl.State().Mitigation(id); ok && req.GetLegitimate() {
+		withdrawal.Bounds = s.observedExceptionBounds(ctx, m)
+	}
+	cmd.Request = withdrawal
+	out, shown, err := s.submitMitigationCommand(ctx, v, cmd)
+	if err != nil {
+		return nil, err
+	}
+	resp := &pb.WithdrawResponse{Mitigation: shown, Write: writeInfo(out)}
+	for x := range s.ctrl.State().Exceptions(s.deps.Now()) {
+		if x.Withdrawal.Mitigation == id {
+			resp.Exception = convert.ExceptionProto(x)
 		}
-		id := v.ParseMitigationID("id", req.GetId())
-		withdrawal := &decide.WithdrawRequest{ID: id, LegitimateFor: v.ParseExceptionLifetime(req)}
-		if m, ok := s.ctrl.State().Mitigation(id); ok && req.GetLegitimate() {
-			withdrawal.Bounds = s.observedExceptionBounds(ctx, m)
-		}
-		cmd.Request = withdrawal
-		out, shown, err := s.submitMitigationCommand(ctx, v, cmd)
-		if err != nil {
-			return nil, err
-		}
-		resp := &pb.WithdrawResponse{Mitigation: shown, Write: writeInfo(out)}
-		for x := range s.ctrl.State().Exceptions(s.deps.Now()) {
-			if x.Withdrawal.Mitigation == id {
-				resp.Exception = convert.ExceptionProto(x)
-			}
-		}
-		if m := mitigationOfDecision(s.ctrl.State(), out.Decision); m != nil {
-			s.describeWithdrawal(ctx, resp, m, out.Decision, out.Index)
-		}
-		return resp, nil
-	})
+	}
+	if m := mitigationOfDecision(s.ctrl.State(), out.Decision); m != nil {
+		s.describeWithdrawal(ctx, resp, m, out.Decision, out.Index)
+	}
+	return resp, nil
 }
 
 // describeWithdrawal adds to resp which other mitigations ended with m in the decision d, which
@@ -411,49 +404,47 @@ func (s *mitigationService) describeWithdrawal(ctx context.Context, resp *pb.Wit
 
 // WithdrawAll ends all active mitigations, or those of one customer.
 func (s *mitigationService) WithdrawAll(ctx context.Context, req *pb.WithdrawAllRequest) (*pb.WithdrawAllResponse, error) {
-	return runOrForward(ctx, s.Server, pb.MitigationService_WithdrawAll_FullMethodName, req, func(ctx context.Context) (*pb.WithdrawAllResponse, error) {
-		v := &convert.Violations{}
-		cmd, err := newCommand(ctx, v, req)
-		if err != nil {
-			return nil, err
+	v := &convert.Violations{}
+	cmd, err := newCommand(ctx, v, req)
+	if err != nil {
+		return nil, err
+	}
+	cmd.Request = &decide.WithdrawAllRequest{
+		BreakGlass: req.GetBreakGlass(),
+		Customer:   inventory.CustomerID(req.GetCustomer()), Freeze: req.GetFreeze(), FreezeFor: v.ParseDuration("freeze_for", req.GetFreezeFor(), false),
+	}
+	caution := diversionEndCaution(s.ctrl.State(), inventory.CustomerID(req.GetCustomer()))
+	out, _, err := s.submitMitigationCommand(ctx, v, cmd)
+	if err != nil {
+		return nil, err
+	}
+	resp := &pb.WithdrawAllResponse{Write: writeInfo(out), Freeze: convert.FreezeProto(s.ctrl.State())}
+	for _, change := range out.Decision.Changes {
+		if ended, ok := change.(*policy.PutQualificationRun); ok {
+			resp.CancelledQualification = ended.Run.Router
 		}
-		cmd.Request = &decide.WithdrawAllRequest{
-			BreakGlass: req.GetBreakGlass(),
-			Customer:   inventory.CustomerID(req.GetCustomer()), Freeze: req.GetFreeze(), FreezeFor: v.ParseDuration("freeze_for", req.GetFreezeFor(), false),
+	}
+	var latest time.Time
+	var announced []*record.Mitigation
+	for _, m := range out.Decision.Mitigations {
+		resp.Ids = append(resp.Ids, convert.FormatID(m.ID))
+		if m.NeverAnnounced() {
+			continue
 		}
-		caution := diversionEndCaution(s.ctrl.State(), inventory.CustomerID(req.GetCustomer()))
-		out, _, err := s.submitMitigationCommand(ctx, v, cmd)
-		if err != nil {
-			return nil, err
+		announced = append(announced, m)
+		if t := s.ctrl.GoneAtLatest(m); t.After(latest) {
+			latest = t
 		}
-		resp := &pb.WithdrawAllResponse{Write: writeInfo(out), Freeze: convert.FreezeProto(s.ctrl.State())}
-		for _, change := range out.Decision.Changes {
-			if ended, ok := change.(*policy.PutQualificationRun); ok {
-				resp.CancelledQualification = ended.Run.Router
-			}
-		}
-		var latest time.Time
-		var announced []*record.Mitigation
-		for _, m := range out.Decision.Mitigations {
-			resp.Ids = append(resp.Ids, convert.FormatID(m.ID))
-			if m.NeverAnnounced() {
-				continue
-			}
-			announced = append(announced, m)
-			if t := s.ctrl.GoneAtLatest(m); t.After(latest) {
-				latest = t
-			}
-		}
-		resp.GoneAtLatest = convert.TimeProto(latest)
-		if out.Decision.Verdict.Kind != record.AwaitsApproval {
-			resp.StillCarried = s.staleRuleNodesAfterEntry(ctx, s.staleRulesOf(announced), out.Index)
-		}
-		if out.Decision.Verdict.Kind == record.AwaitsApproval || caution != "" {
-			resp.Verdict = convert.VerdictProto(out.Decision.Verdict)
-			resp.Verdict.Caution = caution
-		}
-		return resp, nil
-	})
+	}
+	resp.GoneAtLatest = convert.TimeProto(latest)
+	if out.Decision.Verdict.Kind != record.AwaitsApproval {
+		resp.StillCarried = s.staleRuleNodesAfterEntry(ctx, s.staleRulesOf(announced), out.Index)
+	}
+	if out.Decision.Verdict.Kind == record.AwaitsApproval || caution != "" {
+		resp.Verdict = convert.VerdictProto(out.Decision.Verdict)
+		resp.Verdict.Caution = caution
+	}
+	return resp, nil
 }
 
 // diversionEndCaution returns the caution for a withdrawal of all mitigations of the customer, or of
@@ -541,15 +532,12 @@ func (s *mitigationService) ListExceptions(context.Context, *pb.ListExceptionsRe
 
 // RemoveException ends an exception before it expires.
 func (s *mitigationService) RemoveException(ctx context.Context, req *pb.RemoveExceptionRequest) (*pb.RemoveExceptionResponse, error) {
-	const method = pb.MitigationService_RemoveException_FullMethodName
-	return runOrForward(ctx, s.Server, method, req, func(ctx context.Context) (*pb.RemoveExceptionResponse, error) {
-		v := &convert.Violations{}
-		out, err := s.submitRequest(ctx, v, req, convert.RemoveExceptionRequest(v, req.GetId()))
-		if err != nil {
-			return nil, err
-		}
-		return &pb.RemoveExceptionResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
-	})
+	v := &convert.Violations{}
+	out, err := s.submitRequest(ctx, v, req, convert.RemoveExceptionRequest(v, req.GetId()))
+	if err != nil {
+		return nil, err
+	}
+	return &pb.RemoveExceptionResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
 }
 
 type exceptionService struct {
@@ -559,19 +547,16 @@ type exceptionService struct {
 
 // AddException stores an exception that marks planned traffic as legitimate.
 func (s *exceptionService) AddException(ctx context.Context, req *pb.AddExceptionRequest) (*pb.AddExceptionResponse, error) {
-	const method = pb.ExceptionService_AddException_FullMethodName
-	return runOrForward(ctx, s.Server, method, req, func(ctx context.Context) (*pb.AddExceptionResponse, error) {
-		v := &convert.Violations{}
-		out, err := s.submitRequest(ctx, v, req, convert.AddExceptionRequest(v, req))
-		if err != nil {
-			return nil, err
+	v := &convert.Violations{}
+	out, err := s.submitRequest(ctx, v, req, convert.AddExceptionRequest(v, req))
+	if err != nil {
+		return nil, err
+	}
+	resp := &pb.AddExceptionResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}
+	for _, change := range out.Decision.Changes {
+		if put, ok := change.(*policy.PutException); ok && !put.Exception.Until.IsZero() {
+			resp.Exception = convert.ExceptionProto(&put.Exception)
 		}
-		resp := &pb.AddExceptionResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}
-		for _, change := range out.Decision.Changes {
-			if put, ok := change.(*policy.PutException); ok && !put.Exception.Until.IsZero() {
-				resp.Exception = convert.ExceptionProto(&put.Exception)
-			}
-		}
-		return resp, nil
-	})
+	}
+	return resp, nil
 }

@@ -23,39 +23,33 @@ type qualificationService struct {
 // SetTestRules replaces the test rules of one router, which are announced during its qualification
 // to check how it handles FlowSpec.
 func (s *qualificationService) SetTestRules(ctx context.Context, req *pb.SetTestRulesRequest) (*pb.SetTestRulesResponse, error) {
-	const method = pb.QualificationService_SetTestRules_FullMethodName
-	return runOrForward(ctx, s.Server, method, req, func(ctx context.Context) (*pb.SetTestRulesResponse, error) {
-		v := &convert.Violations{}
-		out, err := s.submitRequest(ctx, v, req, convert.TestRulesRequest(v, req))
-		if err != nil {
-			return nil, err
-		}
-		resp := &pb.SetTestRulesResponse{Write: writeInfo(out)}
-		st := s.ctrl.State()
-		if r, ok := st.Router(req.GetRouter()); ok {
-			resp.MaxRules = uint32(decide.TestRuleRoom(st, r))
-		}
-		return resp, nil
-	})
+	v := &convert.Violations{}
+	out, err := s.submitRequest(ctx, v, req, convert.TestRulesRequest(v, req))
+	if err != nil {
+		return nil, err
+	}
+	resp := &pb.SetTestRulesResponse{Write: writeInfo(out)}
+	st := s.ctrl.State()
+	if r, ok := st.Router(req.GetRouter()); ok {
+		resp.MaxRules = uint32(decide.TestRuleRoom(st, r))
+	}
+	return resp, nil
 }
 
 // FinishQualification ends a router's qualification: it withdraws the test rules and stores the
 // results.
 func (s *qualificationService) FinishQualification(ctx context.Context, req *pb.FinishQualificationRequest) (*pb.FinishQualificationResponse, error) {
-	const method = pb.QualificationService_FinishQualification_FullMethodName
-	return runOrForward(ctx, s.Server, method, req, func(ctx context.Context) (*pb.FinishQualificationResponse, error) {
-		v := &convert.Violations{}
-		out, err := s.submitRequest(ctx, v, req, convert.FinishQualificationRequest(v, req))
-		if err != nil {
-			return nil, err
-		}
-		resp := &pb.FinishQualificationResponse{Write: writeInfo(out)}
-		st := s.ctrl.State()
-		if r, ok := st.Router(req.GetRouter()); ok {
-			resp.Qualification = convert.QualificationProto(st, r, s.deps.Now())
-		}
-		return resp, nil
-	})
+	v := &convert.Violations{}
+	out, err := s.submitRequest(ctx, v, req, convert.FinishQualificationRequest(v, req))
+	if err != nil {
+		return nil, err
+	}
+	resp := &pb.FinishQualificationResponse{Write: writeInfo(out)}
+	st := s.ctrl.State()
+	if r, ok := st.Router(req.GetRouter()); ok {
+		resp.Qualification = convert.QualificationProto(st, r, s.deps.Now())
+	}
+	return resp, nil
 }
 
 // GetQualification returns a router's qualification results. It reads the replicated state, so any

@@ -129,30 +129,17 @@ func (s *memberService) ConvictRule(ctx context.Context, req *pb.ConvictRuleRequ
 
 // ReleaseRules ends the quarantine of rules at a router, which then receives them again.
 func (s *ruleService) ReleaseRules(ctx context.Context, req *pb.ReleaseRulesRequest) (*pb.ReleaseRulesResponse, error) {
-	return runOrForward(ctx, s.Server, pb.RuleService_ReleaseRules_FullMethodName, req, func(ctx context.Context) (*pb.ReleaseRulesResponse, error) {
-		v := &convert.Violations{}
-		cmd, err := newCommand(ctx, v, req)
-		if err != nil {
-			return nil, err
-		}
-		key, err := hex.DecodeString(req.GetKey())
-		if err != nil {
-			v.Add("key", fmt.Sprintf("%s is not hexadecimal", convert.Quote(req.GetKey())),
-				"send the key as tidegate rules -o json shows it, or omit it")
-		}
-		if err := v.Err(); err != nil {
-			return nil, err
-		}
-		cmd.Request = &decide.ReleaseRulesRequest{Router: req.GetRouter(), Key: flowspec.Key(key)}
-		out, err := s.ctrl.Write(ctx, cmd)
-		if err != nil {
-			return nil, err
-		}
-		if err := apierror.RefusalError(out.Decision); err != nil {
-			return nil, err
-		}
-		return &pb.ReleaseRulesResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
-	})
+	v := &convert.Violations{}
+	key, err := hex.DecodeString(req.GetKey())
+	if err != nil {
+		v.Add("key", fmt.Sprintf("%s is not hexadecimal", convert.Quote(req.GetKey())),
+			"send the key as tidegate rules -o json shows it, or omit it")
+	}
+	out, err := s.submitRequest(ctx, v, req, &decide.ReleaseRulesRequest{Router: req.GetRouter(), Key: flowspec.Key(key)})
+	if err != nil {
+		return nil, err
+	}
+	return &pb.ReleaseRulesResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
 }
 
 // quarantinesByRule returns, for each quarantined rule key, the routers at which the rule is

@@ -77,27 +77,24 @@ func (s *rolloutService) GetTrial(_ context.Context, req *pb.GetTrialRequest) (*
 
 // SetMode switches customers to live mode or back to observe mode.
 func (s *rolloutService) SetMode(ctx context.Context, req *pb.SetModeRequest) (*pb.SetModeResponse, error) {
-	const method = pb.RolloutService_SetMode_FullMethodName
-	return runOrForward(ctx, s.Server, method, req, func(ctx context.Context) (*pb.SetModeResponse, error) {
-		order := &decide.SetModeRequest{Mode: inventory.DetectionMode(req.GetMode()), Customers: req.GetCustomers(), All: req.GetAll()}
-		out, err := s.submitRequest(ctx, &convert.Violations{}, req, order)
-		if err != nil {
-			return nil, err
-		}
-		st := s.ctrl.State()
-		resp := &pb.SetModeResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text, Summary: s.deps.Collectors.Summary(st)}
-		if s.deps.Collectors.Empty() {
-			const text = "No collector has reported, so the built-in detector is not running yet."
-			resp.Summary.Warnings = append(resp.Summary.Warnings, &pb.Advice{Kind: "no_collector", Text: text})
-		}
-		resp.Summary.Warnings = append(resp.Summary.Warnings, rollout.UnboundDetectors(st)...)
-		if order.Mode == inventory.DetectionObserve {
-			resp.Running = s.automaticMitigationIDs(st, order)
-		} else {
-			resp.Summary.Warnings = append(resp.Summary.Warnings, rollout.DetectorsOnTrial(st, s.deps.Collectors)...)
-		}
-		return resp, nil
-	})
+	order := &decide.SetModeRequest{Mode: inventory.DetectionMode(req.GetMode()), Customers: req.GetCustomers(), All: req.GetAll()}
+	out, err := s.submitRequest(ctx, &convert.Violations{}, req, order)
+	if err != nil {
+		return nil, err
+	}
+	st := s.ctrl.State()
+	resp := &pb.SetModeResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text, Summary: s.deps.Collectors.Summary(st)}
+	if s.deps.Collectors.Empty() {
+		const text = "No collector has reported, so the built-in detector is not running yet."
+		resp.Summary.Warnings = append(resp.Summary.Warnings, &pb.Advice{Kind: "no_collector", Text: text})
+	}
+	resp.Summary.Warnings = append(resp.Summary.Warnings, rollout.UnboundDetectors(st)...)
+	if order.Mode == inventory.DetectionObserve {
+		resp.Running = s.automaticMitigationIDs(st, order)
+	} else {
+		resp.Summary.Warnings = append(resp.Summary.Warnings, rollout.DetectorsOnTrial(st, s.deps.Collectors)...)
+	}
+	return resp, nil
 }
 
 // automaticMitigationIDs returns the IDs of the announced mitigations that were started for the

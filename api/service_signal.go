@@ -285,37 +285,37 @@ func (s *signalService) Preview(ctx context.Context, req *pb.SignalServicePrevie
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	const method = pb.SignalService_Preview_FullMethodName
-	return runOnLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.SignalServicePreviewResponse, error) {
-		if m := s.mitigationNeedingEstimate(ctx, by.Principal(), &sig); m != nil {
-			s.estimateCollateral(ctx, m, &sig)
-		}
-		d, index, err := s.ctrl.Preview(ctx, controller.Command{By: by.Principal(), Request: &decide.SignalRequest{Signal: sig}})
-		if err != nil {
+	if err := s.requireLeader(); err != nil {
+		return nil, err
+	}
+	if m := s.mitigationNeedingEstimate(ctx, by.Principal(), &sig); m != nil {
+		s.estimateCollateral(ctx, m, &sig)
+	}
+	d, index, err := s.ctrl.Preview(ctx, controller.Command{By: by.Principal(), Request: &decide.SignalRequest{Signal: sig}})
+	if err != nil {
+		return nil, err
+	}
+	if len(d.Violations) > 0 {
+		return nil, apierror.RefusalError(d)
+	}
+	st, verdicts := s.ctrl.State(), []record.Verdict{d.Verdict}
+	s.addWhatDefaultsWouldDo(by.Principal(), []attack.Signal{sig}, verdicts)
+	out := &pb.SignalServicePreviewResponse{Verdict: convert.VerdictProto(verdicts[0]), Read: s.readInfoAt(st, index)}
+	s.warnOfFullCircuit(by, out.GetVerdict(), sig.Targets)
+	if sig.Drill {
+		// The verdict on a drill (a test signal) describes the rules only in text, so preview
+		// the signal as a real one to get them. A preview has no effect in either case.
+		withoutDrill := sig
+		withoutDrill.Drill = false
+		if d, _, err = s.ctrl.Preview(ctx, controller.Command{By: by.Principal(), Request: &decide.SignalRequest{Signal: withoutDrill}}); err != nil {
 			return nil, err
 		}
-		if len(d.Violations) > 0 {
-			return nil, apierror.RefusalError(d)
-		}
-		st, verdicts := s.ctrl.State(), []record.Verdict{d.Verdict}
-		s.addWhatDefaultsWouldDo(by.Principal(), []attack.Signal{sig}, verdicts)
-		out := &pb.SignalServicePreviewResponse{Verdict: convert.VerdictProto(verdicts[0]), Read: s.readInfoAt(st, index)}
-		s.warnOfFullCircuit(by, out.GetVerdict(), sig.Targets)
-		if sig.Drill {
-			// The verdict on a drill (a test signal) describes the rules only in text, so preview
-			// the signal as a real one to get them. A preview has no effect in either case.
-			withoutDrill := sig
-			withoutDrill.Drill = false
-			if d, _, err = s.ctrl.Preview(ctx, controller.Command{By: by.Principal(), Request: &decide.SignalRequest{Signal: withoutDrill}}); err != nil {
-				return nil, err
-			}
-			out.Would = convert.VerdictProto(d.Verdict)
-		}
-		for _, m := range d.Mitigations {
-			out.Mitigations = append(out.Mitigations, mitigationProtoWithCost(st, m))
-		}
-		return out, nil
-	})
+		out.Would = convert.VerdictProto(d.Verdict)
+	}
+	for _, m := range d.Mitigations {
+		out.Mitigations = append(out.Mitigations, mitigationProtoWithCost(st, m))
+	}
+	return out, nil
 }
 
 // readInfoAt is like readInfo, but reports the given log index instead of the index of st.
@@ -382,10 +382,10 @@ func (s *signalService) ListTargets(ctx context.Context, req *pb.ListTargetsRequ
 		return nil, err
 	}
 	if req.GetTransitsOnly() {
-		const method = pb.SignalService_ListTargets_FullMethodName
-		return runOnLeader(ctx, s.Server, method, req, func(context.Context) (*pb.ListTargetsResponse, error) {
-			return &pb.ListTargetsResponse{Transits: s.transitLoads(s.ctrl.State())}, nil
-		})
+		if err := s.requireLeader(); err != nil {
+			return nil, err
+		}
+		return &pb.ListTargetsResponse{Transits: s.transitLoads(s.ctrl.State())}, nil
 	}
 	if behind := s.ctrl.Status().Behind; behind != "" {
 		// An error makes even older collectors, which ignore the Stale field, try the next node.

@@ -31,36 +31,22 @@ func (b credentialStore) Token(name string) (record.Token, bool) { return b.Stat
 
 // CreateToken registers a new token. The request contains only the token's SHA-256 hash.
 func (s *tokenService) CreateToken(ctx context.Context, req *pb.CreateTokenRequest) (*pb.CreateTokenResponse, error) {
-	const method = pb.TokenService_CreateToken_FullMethodName
-	return runOnLeader(ctx, s.Server, method, req, func(ctx context.Context) (*pb.CreateTokenResponse, error) {
-		v := &convert.Violations{}
-		cmd, err := newCommand(ctx, v, req)
-		if err != nil {
-			return nil, err
-		}
-		r := &decide.CreateTokenRequest{Lifetime: v.ParseDuration("lifetime", req.GetLifetime(), true), Token: record.Token{
-			Name: req.GetName(), Role: req.GetRole(), Customer: inventory.CustomerID(req.GetCustomer()), Source: req.GetSource(), PerSecond: int(req.GetPerSecond()),
-			Person: req.GetPerson(),
-		}}
-		hash, err := hex.DecodeString(req.GetHash())
-		if err != nil || len(hash) != len(r.Token.Hash) {
-			v.Add("hash", "it is not 64 hexadecimal digits", "send the SHA-256 of the token, never the token")
-		} else {
-			r.Token.Hash = [32]byte(hash)
-		}
-		if err := v.Err(); err != nil {
-			return nil, err
-		}
-		cmd.Request = r
-		out, err := s.ctrl.Write(ctx, cmd)
-		if err != nil {
-			return nil, err
-		}
-		if err := apierror.RefusalError(out.Decision); err != nil {
-			return nil, err
-		}
-		return &pb.CreateTokenResponse{Token: s.tokenProtoByName(req.GetName()), Write: writeInfo(out)}, nil
-	})
+	v := &convert.Violations{}
+	r := &decide.CreateTokenRequest{Lifetime: v.ParseDuration("lifetime", req.GetLifetime(), true), Token: record.Token{
+		Name: req.GetName(), Role: req.GetRole(), Customer: inventory.CustomerID(req.GetCustomer()), Source: req.GetSource(), PerSecond: int(req.GetPerSecond()),
+		Person: req.GetPerson(),
+	}}
+	hash, err := hex.DecodeString(req.GetHash())
+	if err != nil || len(hash) != len(r.Token.Hash) {
+		v.Add("hash", "it is not 64 hexadecimal digits", "send the SHA-256 of the token, never the token")
+	} else {
+		r.Token.Hash = [32]byte(hash)
+	}
+	out, err := s.submitRequest(ctx, v, req, r)
+	if err != nil {
+		return nil, err
+	}
+	return &pb.CreateTokenResponse{Token: s.tokenProtoByName(req.GetName()), Write: writeInfo(out)}, nil
 }
 
 // tokenProtoByName returns the API form of the named token, or nil if there is no such token.
@@ -101,28 +87,15 @@ func (s *tokenService) ListTokens(context.Context, *pb.ListTokensRequest) (*pb.L
 
 // RevokeToken revokes a token.
 func (s *tokenService) RevokeToken(ctx context.Context, req *pb.RevokeTokenRequest) (*pb.RevokeTokenResponse, error) {
-	return runOrForward(ctx, s.Server, pb.TokenService_RevokeToken_FullMethodName, req, func(ctx context.Context) (*pb.RevokeTokenResponse, error) {
-		v := &convert.Violations{}
-		cmd, err := newCommand(ctx, v, req)
-		if err != nil {
-			return nil, err
-		}
-		if err := auth.CheckName(req.GetName()); err != nil {
-			v.Add("name", err.Error(), "specify the token's name")
-		}
-		if err := v.Err(); err != nil {
-			return nil, err
-		}
-		cmd.Request = &decide.RevokeTokenRequest{Name: req.GetName()}
-		out, err := s.ctrl.Write(ctx, cmd)
-		if err != nil {
-			return nil, err
-		}
-		if err := apierror.RefusalError(out.Decision); err != nil {
-			return nil, err
-		}
-		return &pb.RevokeTokenResponse{Token: s.tokenProtoByName(req.GetName()), Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
-	})
+	v := &convert.Violations{}
+	if err := auth.CheckName(req.GetName()); err != nil {
+		v.Add("name", err.Error(), "specify the token's name")
+	}
+	out, err := s.submitRequest(ctx, v, req, &decide.RevokeTokenRequest{Name: req.GetName()})
+	if err != nil {
+		return nil, err
+	}
+	return &pb.RevokeTokenResponse{Token: s.tokenProtoByName(req.GetName()), Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
 }
 
 // errTokenEnded is the cancellation cause of a stream whose token has expired or was revoked.
@@ -162,11 +135,9 @@ func (s *deskService) CreateLink(ctx context.Context, _ *pb.CreateLinkRequest) (
 
 // RevokeSignIns ends a user's web UI sessions on all nodes.
 func (s *deskService) RevokeSignIns(ctx context.Context, req *pb.RevokeSignInsRequest) (*pb.RevokeSignInsResponse, error) {
-	return runOrForward(ctx, s.Server, pb.DeskService_RevokeSignIns_FullMethodName, req, func(ctx context.Context) (*pb.RevokeSignInsResponse, error) {
-		out, err := s.submitRequest(ctx, &convert.Violations{}, req, &decide.RevokeSignInsRequest{Name: req.GetName()})
-		if err != nil {
-			return nil, err
-		}
-		return &pb.RevokeSignInsResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
-	})
+	out, err := s.submitRequest(ctx, &convert.Violations{}, req, &decide.RevokeSignInsRequest{Name: req.GetName()})
+	if err != nil {
+		return nil, err
+	}
+	return &pb.RevokeSignInsResponse{Write: writeInfo(out), Text: out.Decision.Verdict.Reason.Text}, nil
 }

@@ -48,49 +48,46 @@ func (s *upstreamService) ReportLoad(ctx context.Context, req *pb.ReportLoadRequ
 	if err != nil {
 		return nil, err
 	}
-	const method = pb.UpstreamService_ReportLoad_FullMethodName
-	return runOnLeader(ctx, s.Server, method, req, func(context.Context) (*pb.ReportLoadResponse, error) {
-		st := s.ctrl.State()
-		u, err := findUpstream(st, req.GetUpstream())
-		if err != nil {
-			return nil, err
-		}
-		v := &convert.Violations{}
-		rate, packets, ok := v.ParseMeasuredRate("rate", req.GetRate())
-		switch {
-		case !ok:
-		case packets > 0:
-			v.Add("rate", convert.Quote(req.GetRate())+" is a packet rate", "write a bit rate such as 97Gbps")
-		case upstream.IsImplausible(u, rate):
-			v.Add("rate", fmt.Sprintf("%s is more than twice the capacity of %s, which is %s", convert.Quote(req.GetRate()), u.Name, u.Capacity),
-				"write the inbound bit rate, such as 97Gbps, or correct the capacity in the upstream's document")
-		}
-		over := v.ParseDuration("over", req.GetOver(), false)
-		if over < 0 || over > maxAveragingPeriod {
-			v.Add("over", reason.Span(over)+" is not a valid averaging time", "write at most "+reason.Span(maxAveragingPeriod)+", or leave it out")
-		}
-		if err := v.Err(); err != nil {
-			return nil, err
-		}
-		if _, yes := st.Quarantined(by.Name, s.deps.Now()); yes && by.Role == auth.Detector {
-			return &pb.ReportLoadResponse{Text: by.Name + " is quarantined, so its report was ignored"}, nil
-		}
-		load := record.LinkLoad{Upstream: u.Name, Rate: rate, At: s.deps.Now(), Over: over, Source: by.Principal().Who()}
-		s.ctrl.ReportLoad(load)
-		arrives := cmp.Or(format.RateIfKnown(8*float64(rate)), "nothing") + " arrives"
-		if u.Capacity == 0 {
-			return &pb.ReportLoadResponse{Text: fmt.Sprintf("%s from %s; %s", arrives, u.Name, noCapacityText)}, nil
-		}
-		full := "not full"
-		if st.Fills(load) {
-			full = "full"
-		}
-		text := fmt.Sprintf("the transit circuits to %s are %s: %s", u.Name, full, arrives)
-		if rate > 0 {
-			text += fmt.Sprintf(", and their capacity is %s", u.Capacity)
-		}
-		return &pb.ReportLoadResponse{Text: text}, nil
-	})
+	st := s.ctrl.State()
+	u, err := findUpstream(st, req.GetUpstream())
+	if err != nil {
+		return nil, err
+	}
+	v := &convert.Violations{}
+	rate, packets, ok := v.ParseMeasuredRate("rate", req.GetRate())
+	switch {
+	case !ok:
+	case packets > 0:
+		v.Add("rate", convert.Quote(req.GetRate())+" is a packet rate", "write a bit rate such as 97Gbps")
+	case upstream.IsImplausible(u, rate):
+		v.Add("rate", fmt.Sprintf("%s is more than twice the capacity of %s, which is %s", convert.Quote(req.GetRate()), u.Name, u.Capacity),
+			"write the inbound bit rate, such as 97Gbps, or correct the capacity in the upstream's document")
+	}
+	over := v.ParseDuration("over", req.GetOver(), false)
+	if over < 0 || over > maxAveragingPeriod {
+		v.Add("over", reason.Span(over)+" is not a valid averaging time", "write at most "+reason.Span(maxAveragingPeriod)+", or leave it out")
+	}
+	if err := v.Err(); err != nil {
+		return nil, err
+	}
+	if _, yes := st.Quarantined(by.Name, s.deps.Now()); yes && by.Role == auth.Detector {
+		return &pb.ReportLoadResponse{Text: by.Name + " is quarantined, so its report was ignored"}, nil
+	}
+	load := record.LinkLoad{Upstream: u.Name, Rate: rate, At: s.deps.Now(), Over: over, Source: by.Principal().Who()}
+	s.ctrl.ReportLoad(load)
+	arrives := cmp.Or(format.RateIfKnown(8*float64(rate)), "nothing") + " arrives"
+	if u.Capacity == 0 {
+		return &pb.ReportLoadResponse{Text: fmt.Sprintf("%s from %s; %s", arrives, u.Name, noCapacityText)}, nil
+	}
+	full := "not full"
+	if st.Fills(load) {
+		full = "full"
+	}
+	text := fmt.Sprintf("the transit circuits to %s are %s: %s", u.Name, full, arrives)
+	if rate > 0 {
+		text += fmt.Sprintf(", and their capacity is %s", u.Capacity)
+	}
+	return &pb.ReportLoadResponse{Text: text}, nil
 }
 
 // noCapacityText is the caution for an upstream whose document states no capacity.

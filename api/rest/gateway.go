@@ -158,7 +158,7 @@ func matchNoHeader(string) (string, bool) { return "", false }
 // registerServices registers the REST handlers of the services, which make their calls on the
 // requesting client's connection.
 func (g *Gateway) registerServices() error {
-	conn, ctx := perCallerConn{}, context.Background()
+	conn, ctx := perCallerConn{auth.Table()}, context.Background()
 	err := errors.Join(
 		pb.RegisterSignalServiceHandlerClient(ctx, g.mux, pb.NewSignalServiceClient(conn)),
 		pb.RegisterMitigationServiceHandlerClient(ctx, g.mux, pb.NewMitigationServiceClient(conn)),
@@ -193,15 +193,15 @@ func (g *Gateway) registerServices() error {
 
 // perCallerConn is a grpc.ClientConnInterface that sends each call on the gRPC connection of the
 // HTTP client found in the call's context.
-type perCallerConn struct{}
+type perCallerConn struct{ methods auth.Rights }
 
 // Invoke implements grpc.ClientConnInterface.
-func (perCallerConn) Invoke(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
+func (c perCallerConn) Invoke(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
 	conn, err := callerConn(ctx)
 	if err != nil {
 		return err
 	}
-	if !api.Lists(method) {
+	if !c.methods[method].List {
 		return conn.Invoke(ctx, method, args, reply, opts...)
 	}
 	// A list response holds one of the client's concurrency slots until its JSON has been written.
@@ -220,7 +220,7 @@ func (perCallerConn) Invoke(ctx context.Context, method string, args, reply any,
 }
 
 // NewStream implements grpc.ClientConnInterface.
-func (perCallerConn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+func (c perCallerConn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	conn, err := callerConn(ctx)
 	if err != nil {
 		return nil, err

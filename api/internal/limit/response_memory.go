@@ -12,7 +12,6 @@ import (
 
 	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
-	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
 // These constants limit the memory used by the responses to one principal. A principal that reaches
@@ -28,19 +27,6 @@ const (
 	// maxAcquireWait is how long a call waits for one of its principal's semaphores.
 	maxAcquireWait = 10 * time.Second
 )
-
-// Lists reports whether method is a list method, that is, one whose responses can be large or
-// expensive to build.
-func Lists(method string) bool {
-	switch method {
-	case pb.MitigationService_List_FullMethodName, pb.TrafficService_ListAttacks_FullMethodName, pb.RuleService_ListRules_FullMethodName,
-		pb.InventoryService_ListDocuments_FullMethodName, pb.AuditService_List_FullMethodName, pb.IncidentService_ListIncidents_FullMethodName,
-		pb.LinkService_ListLinks_FullMethodName, pb.LinkService_GetLinkSummary_FullMethodName, pb.ApprovalService_GetApproval_FullMethodName:
-		return true
-	default:
-		return false
-	}
-}
 
 // AcquireSemaphore acquires n units of one of the caller's semaphores, chosen by selectSemaphore.
 // It returns a ResourceExhausted error if they are not available within maxAcquireWait. Cluster
@@ -69,11 +55,7 @@ func (l *Limiter) AcquireSemaphore(ctx context.Context, c auth.Caller, n int64, 
 }
 
 // AcquireListSlot waits until the caller has fewer than maxLists list responses under construction.
-// It does nothing if method is not a list method; see Lists.
-func (l *Limiter) AcquireListSlot(ctx context.Context, c auth.Caller, method string) (release func(), err error) {
-	if !Lists(method) {
-		return func() {}, nil
-	}
+func (l *Limiter) AcquireListSlot(ctx context.Context, c auth.Caller) (release func(), err error) {
 	return l.AcquireSemaphore(ctx, c, 1, func(b *Bucket) *semaphore.Weighted { return b.lists })
 }
 
