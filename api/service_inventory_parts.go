@@ -265,7 +265,7 @@ func withPartTimeouts[Req any](ctx context.Context, next func() (Req, error)) fu
 // exceeds weightLimit bytes.
 func assembleParts[Req proto.Message](next func() (Req, error), weightLimit int) (whole Req, err error) {
 	whole = whole.ProtoReflect().New().Interface().(Req) //nolint:errcheck // New returns a message of the same type.
-	size := NewApplySize()
+	size := newApplySize()
 	for {
 		part, err := next()
 		if errors.Is(err, io.EOF) {

@@ -3,7 +3,6 @@ package main
 import (
 	"bytes"
 	"context"
-	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"log/slog"
@@ -129,12 +128,10 @@ func routerWithProfile(profile string) string {
 func TestCommandsAgainstSingleNode(t *testing.T) {
 	s := newShell(t)
 	admin, operator, detector := s.pki.Admin, s.pki.Operator, s.pki.Detector
-	noise := make([]byte, 5<<20) // not YAML, because the size check comes before parsing
-	_, _ = rand.Read(noise)      // never fails
-	half, huge := filepath.Join(t.TempDir(), "half.yaml"), filepath.Join(t.TempDir(), "huge.yaml")
+	huge := filepath.Join(t.TempDir(), "huge.yaml")
 	inventories := t.TempDir()
 	if err := errors.Join(os.MkdirAll(filepath.Join(inventories, ".generated"), 0o700),
-		os.WriteFile(half, noise, 0o600), os.WriteFile(huge, nil, 0o600), os.Truncate(huge, 1<<30),
+		os.WriteFile(huge, nil, 0o600), os.Truncate(huge, 1<<30),
 		os.WriteFile(filepath.Join(inventories, "a.yaml"), []byte("kind: Customer\nid: a\n"), 0o600),
 		os.WriteFile(filepath.Join(inventories, ".generated", "b.yaml"), []byte("kind: Customer\nid: b\n"), 0o600)); err != nil {
 		t.Fatal(err)
@@ -194,9 +191,7 @@ func TestCommandsAgainstSingleNode(t *testing.T) {
 		{"delete a document", admin, "", "document|delete|Customer/old|--reason|gone", 0, "1 removed", ""},
 		{"delete it again", admin, "", "document|delete|Customer/old|--reason|gone", 2, "", "there is no document Customer/old"},
 		{"prune with documents in a hidden folder", admin, "", "plan|--prune|-f|" + inventories, 2, "", ".generated is hidden and was skipped, so --prune would remove"},
-		{"files that are too large together", admin, "", "apply|-f|" + half + "|-f|" + half, 2, "", "exceed the size limit of one apply (8 MiB compressed); apply the documents in several steps"},
-		{"too many documents are rejected before a later syntax error", admin, strings.Repeat("---\nkind: Customer\nid: a\n", 800_000) + "[", "apply|-f|-", 2, "", "exceed the memory limit of one request"},
-		{"a file of 1 GiB", admin, "", "plan|-f|" + huge, 2, "", "(64 MiB uncompressed); apply the documents in several steps, without --prune"},
+		{"a file of 1 GiB", admin, "", "plan|--prune|-f|" + huge, 2, "", "larger than 128 MiB; split it and pass one part at a time, without --prune"},
 		{"prune half of the inventory", admin, inventory[strings.Index(inventory, "---")+4:], "apply|-f|-|--prune", 3, "", "removals_need_number"},
 		// The web UI, customers and documents.
 		{"desk on a node without a web UI", operator, "", "desk", 3, "", "this node serves no web UI"},

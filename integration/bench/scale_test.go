@@ -278,7 +278,7 @@ func (z *sizedNode) measureHeavyOperations() {
 			Definition: "greatest resident memory during 40 lists and plans at once, by that before",
 		})
 		s.report.add(figure{
-			Chapter: largestChapter, Name: "refusal of an apply past the limit", Value: z.timeOversizedApply().Seconds(), Unit: "s", AtMost: 2,
+			Chapter: largestChapter, Name: "refusal of an apply past the limit", Value: z.timeOversizedApply().Seconds(), Unit: "s",
 			Definition: "the whole command, for six times the customers with random names: over 8 MiB compressed",
 		})
 	}

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/tidegate/tidegate/api"
@@ -25,22 +24,20 @@ type DocumentFlags struct {
 	// documents set accept_untested.
 	AcceptUntested bool
 	Deletes        []string // KIND/NAME
-	// Size checks the files against the size limits of an apply request. It is nil, meaning no
-	// limit, for commands other than apply and plan.
-	Size   *api.ApplySize
-	Loaded []*manifest.Document
+	Loaded         []*manifest.Document
 }
 
 // readFiles returns the files below each -f argument, one list per argument. It prints the names of
-// skipped files, and fails if the files exceed the size limits of an apply request.
+// skipped files.
 func (f *DocumentFlags) readFiles(a *App) ([][]strict.File, error) {
 	var all [][]strict.File
 	for _, path := range f.Files {
 		done := a.StartProgress("reading " + path)
 		files, skipped, err := strict.Read(path, a.Stdin)
 		done()
-		if tooLarge := f.checkFileSizes(files, err); tooLarge != nil {
-			return nil, fmt.Errorf("%s: %w", path, tooLarge)
+		if errors.Is(err, strict.ErrTooLong) && f.Prune {
+			// Pruning after one part would remove the documents of all other parts.
+			return nil, fmt.Errorf("%w, without --prune", err)
 		}
 		if err != nil {
 			return nil, err
@@ -60,40 +57,7 @@ func (f *DocumentFlags) readFiles(a *App) ([][]strict.File, error) {
 		}
 		all = append(all, files)
 	}
-	return all, f.checkEstimatedSize(slices.Concat(all...))
-}
-
-// checkEstimatedSize parses a sample of large input files, and returns an error if all of their
-// documents would exceed the limits of an apply request.
-func (f *DocumentFlags) checkEstimatedSize(files []strict.File) error {
-	// The sizes are in bytes. Smaller input is parsed completely in about a second.
-	const long, sample = 8 << 20, 1 << 20
-	size := 0
-	for _, file := range files {
-		size += len(file.Data)
-	}
-	if f.Size == nil || size <= long {
-		return nil
-	}
-	return f.Size.Estimate(manifest.ParseSample(files, sample))
-}
-
-// checkFileSizes adds the sizes of the given files to the running total, and returns an error if
-// the total exceeds the limits of an apply request. This avoids spending seconds on parsing files
-// that cannot be applied. The argument err is the error from strict.Read.
-func (f *DocumentFlags) checkFileSizes(files []strict.File, err error) error {
-	if f.Size == nil {
-		return nil
-	}
-	if errors.Is(err, strict.ErrTooLong) {
-		return api.ErrApplyTooLong
-	}
-	for _, file := range files {
-		if err := f.Size.Add(file.Data); err != nil {
-			return err
-		}
-	}
-	return nil
+	return all, nil
 }
 
 // LoadDocuments reads and parses the files and returns their documents. It reports any failure as a

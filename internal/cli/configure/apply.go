@@ -74,7 +74,6 @@ func ApplyCommand(a *cli.App) *cobra.Command {
 	var vrps string
 	cmd := a.NewCommand("apply -f FILE|DIR", "apply documents from files to the inventory", applyLong, cli.ExactArgs(),
 		func(ctx context.Context, p *output.Printer, _ []string) error {
-			f.Size = api.NewApplySize()
 			docs, err := f.LoadDocuments(a)
 			if err != nil {
 				return err
@@ -136,7 +135,6 @@ func PlanCommand(a *cli.App) *cobra.Command {
 	var offline bool
 	cmd := a.NewCommand("plan -f FILE|DIR", "preview the changes that apply would make", planLong, cli.ExactArgs(),
 		func(ctx context.Context, p *output.Printer, _ []string) error {
-			f.Size = api.NewApplySize()
 			docs, err := f.LoadDocuments(a)
 			if err != nil {
 				return err

@@ -110,27 +110,6 @@ func ParseFiles(files ...strict.File) ([]*Document, error) {
 	return docs, nil
 }
 
-// Sample holds a small parsed excerpt of some files, from which callers estimate the size of the
-// whole input.
-type Sample struct {
-	Text      []byte
-	Documents []*pb.Document // documents parsed from Text
-	Share     float64        // sampled fraction of the input
-}
-
-// ParseSample parses an excerpt of the files, of about the given size in octets. It ignores errors
-// in the content.
-func ParseSample(files []strict.File, size int) Sample {
-	pieces, share := strict.Sample(files, size)
-	s := Sample{Share: share}
-	for _, f := range pieces {
-		docs, _ := parsePart(f.Reader(), f)
-		s.Text = append(s.Text, f.Data...)
-		s.Documents = append(s.Documents, Protos(docs)...)
-	}
-	return s
-}
-
 // Protos returns the protobuf messages of the documents, for use in a request.
 func Protos(docs []*Document) []*pb.Document {
 	out := make([]*pb.Document, len(docs))
