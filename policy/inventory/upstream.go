@@ -42,7 +42,8 @@ type Upstream struct {
 	// provider receives no rules.
 	FlowSpec []string `level:"6"`
 	// MergeRules permits merging rules that have the same match into covering prefixes, across
-	// customers, when the provider's quota is too small for the individual rules.
+	// customers, when the provider's quota is too small for the individual rules. The API sets
+	// it for a document that names FlowSpec peers, unless the document opts out.
 	MergeRules bool `level:"8"`
 	// Diverts lists the prefixes that the provider has agreed to scrub when they are announced to
 	// it. If the list is not empty, the provider is a scrubbing centre and accepts no blackholes.

@@ -73,9 +73,6 @@ func (inv *Inventory) upstreamWarnings(d *Upstream) []string {
 		add("has no capacity, so its circuits never count as full and no policy uses it; " +
 			"write their total capacity, such as capacity: 100Gbps")
 	}
-	if d.MergeRules && len(d.FlowSpec) == 0 {
-		add("has merge_rules but no FlowSpec peer, so the setting has no effect; name the provider's peer in flowspec")
-	}
 	if !d.TakesBlackholes() {
 		return out
 	}

@@ -26,8 +26,9 @@ func upstreamFromProto(v *Violations, in *pb.Upstream) *inventory.Upstream {
 		ShortestIPv6: v.toUint8("shortest_ipv6", in.GetShortestIpv6(), "a prefix length, such as 128"),
 		LongestIPv6:  v.toUint8("longest_ipv6", in.GetLongestIpv6(), "a prefix length, such as 128"),
 		MaxRoutes:    int(in.GetMaxRoutes()), Effect: inventory.UpstreamEffect(in.GetEffect()), RPKI: inventory.UpstreamRPKI(in.GetRpki()), Note: in.GetNote(),
-		FlowSpec: slices.Clone(in.GetFlowspec()), MergeRules: in.GetMergeRules(), Diverts: v.parseCIDRs("diverts", in.GetDiverts()),
+		FlowSpec: slices.Clone(in.GetFlowspec()), Diverts: v.parseCIDRs("diverts", in.GetDiverts()),
 	}
+	out.MergeRules = in.GetMergeRules() || (in.MergeRules == nil && len(out.FlowSpec) > 0)
 	if out.Effect == effectFull {
 		out.Effect = inventory.EffectFull
 	}
@@ -100,7 +101,10 @@ func upstreamProto(x *inventory.Upstream) *pb.Upstream {
 		Name: x.Name, Asn: uint32(x.ASN), Tag: x.Tag, Communities: x.Communities,
 		ShortestIpv4: uint32(x.ShortestIPv4), LongestIpv4: uint32(x.LongestIPv4), ShortestIpv6: uint32(x.ShortestIPv6), LongestIpv6: uint32(x.LongestIPv6),
 		MaxRoutes: uint32(x.MaxRoutes), Effect: string(x.Effect), Rpki: string(x.RPKI), Note: x.Note, Flowspec: x.FlowSpec,
-		MergeRules: x.MergeRules, Diverts: PrefixText(x.Diverts),
+		Diverts: PrefixText(x.Diverts),
+	}
+	if x.MergeRules || len(x.FlowSpec) > 0 {
+		out.MergeRules = new(x.MergeRules)
 	}
 	if x.Capacity != 0 {
 		out.Capacity = rateText(x.Capacity)

@@ -21,7 +21,7 @@ func mergeRulesAdvice(s *policy.State) []*pb.Advice {
 	}
 	return collectorhealth.NewAdvice("no_merge_rules", names,
 		"Upstreams that get one rule per victim: %s. A flood on many customers, or one that keeps moving, can exceed their quota. "+
-			"Add merge_rules: true to their documents.")
+			"Apply their documents again, without merge_rules: false.")
 }
 
 // unprotectedCircuitAdvice lists the transit circuits that tidegate cannot free by itself.

@@ -51,7 +51,11 @@ func (s *Scenario) probesLine() bool { return s.Line != nil && s.Line.Probed }
 // a request or to check the baselines that a merged rule must spare.
 func (s *Scenario) samplesTransit() bool {
 	requests := slices.ContainsFunc(s.Steps, func(x Step) bool { return x.Request != nil })
-	return s.Detector == Flows && s.Transit != nil && (requests || s.Transit.Upstream.GetMergeRules())
+	if s.Detector != Flows || s.Transit == nil {
+		return false
+	}
+	u := s.Transit.Upstream
+	return requests || u.GetMergeRules() || (len(u.GetFlowspec()) > 0 && u.MergeRules == nil)
 }
 
 // queryAddress returns the address at which the collector serves flow queries.

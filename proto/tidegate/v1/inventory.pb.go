@@ -1749,7 +1749,8 @@ type Upstream struct {
 	// The provider's FlowSpec peers: names of Router documents with provider: true. Empty: it is never sent rules.
 	Flowspec []string `protobuf:"bytes,320,rep,name=flowspec,proto3" json:"flowspec,omitempty"`
 	// Permits merging rules with the same match into covering prefixes, across customers, when the provider's quota is too small.
-	MergeRules bool `protobuf:"varint,321,opt,name=merge_rules,json=mergeRules,proto3" json:"merge_rules,omitempty"`
+	// The default is true if flowspec is set.
+	MergeRules *bool `protobuf:"varint,321,opt,name=merge_rules,json=mergeRules,proto3,oneof" json:"merge_rules,omitempty"`
 	// The prefixes that the provider has agreed to scrub when they are announced to it.
 	Diverts       []string `protobuf:"bytes,322,rep,name=diverts,proto3" json:"diverts,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1899,8 +1900,8 @@ func (x *Upstream) GetFlowspec() []string {
 }
 
 func (x *Upstream) GetMergeRules() bool {
-	if x != nil {
-		return x.MergeRules
+	if x != nil && x.MergeRules != nil {
+		return *x.MergeRules
 	}
 	return false
 }
@@ -4220,7 +4221,7 @@ const file_tidegate_v1_inventory_proto_rawDesc = "" +
 	"\x05trust\x18\x02 \x01(\x01H\x00R\x05trust\x88\x01\x01\x12\x12\n" +
 	"\x04note\x18\x03 \x01(\tR\x04note\x12<\n" +
 	"\tdetection\x18\x04 \x01(\v2\x1e.tidegate.v1.DetectionSettingsR\tdetectionB\b\n" +
-	"\x06_trust\"\xb6\x04\n" +
+	"\x06_trust\"\xcb\x04\n" +
 	"\bUpstream\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03asn\x18\x02 \x01(\rR\x03asn\x125\n" +
@@ -4239,10 +4240,11 @@ const file_tidegate_v1_inventory_proto_rawDesc = "" +
 	"\x06effect\x18\r \x01(\tR\x06effect\x12\x12\n" +
 	"\x04rpki\x18\x0e \x01(\tR\x04rpki\x12\x12\n" +
 	"\x04note\x18\x0f \x01(\tR\x04note\x12\x1b\n" +
-	"\bflowspec\x18\xc0\x02 \x03(\tR\bflowspec\x12 \n" +
-	"\vmerge_rules\x18\xc1\x02 \x01(\bR\n" +
-	"mergeRules\x12\x19\n" +
-	"\adiverts\x18\xc2\x02 \x03(\tR\adiverts\"x\n" +
+	"\bflowspec\x18\xc0\x02 \x03(\tR\bflowspec\x12%\n" +
+	"\vmerge_rules\x18\xc1\x02 \x01(\bH\x00R\n" +
+	"mergeRules\x88\x01\x01\x12\x19\n" +
+	"\adiverts\x18\xc2\x02 \x03(\tR\adivertsB\x0e\n" +
+	"\f_merge_rules\"x\n" +
 	"\x0eUpstreamRouter\x12\x16\n" +
 	"\x06router\x18\x01 \x01(\tR\x06router\x12\x1c\n" +
 	"\tneighbour\x18\x02 \x01(\tR\tneighbour\x12\x1c\n" +
@@ -4647,6 +4649,7 @@ func file_tidegate_v1_inventory_proto_init() {
 	}
 	file_tidegate_v1_inventory_proto_msgTypes[12].OneofWrappers = []any{}
 	file_tidegate_v1_inventory_proto_msgTypes[13].OneofWrappers = []any{}
+	file_tidegate_v1_inventory_proto_msgTypes[14].OneofWrappers = []any{}
 	file_tidegate_v1_inventory_proto_msgTypes[17].OneofWrappers = []any{}
 	file_tidegate_v1_inventory_proto_msgTypes[24].OneofWrappers = []any{}
 	type x struct{}
