@@ -248,7 +248,7 @@ func TestCommandsAgainstSingleNode(t *testing.T) {
 		{"render as JSON", operator, "", "rules|render|--format|gobgp|-o|json", 0, `"problems": []`, ""},
 		{"render in an unknown format", operator, "", "rules|render|--format|cisco", 2, "", `--format: cannot render as "cisco": known formats are junos`},
 		{"render for an unknown router", operator, "", "rules|render|--format|junos|--router|nope", 4, "", `there is no router "nope"`},
-		{"render without a format", operator, "", "rules|render", 2, "", `--format is missing; name one of junos, iosxr, bird, exabgp, gobgp, e.g. --format junos`},
+		{"render without a format", operator, "", "rules|render", 2, "", `--format is missing: one of junos, iosxr, bird, exabgp, gobgp; see tidegate rules render --help`},
 		{"router setup", operator, "", "router|setup|edge1|--format|frr", 0, "router bgp 65010 neighbor tidegate-edge1 peer-group neighbor tidegate-edge1 remote-as 65001", ""},
 		{"router setup as JSON", operator, "", "router|setup|edge1|--format|eos|--outside|Ethernet1|-o|json", 0, `: the source address from which node solo connects to 127.0.0.1; --node solo=ADDRESS fills it in" ] }`, ""},
 		{"router setup for an unknown router", operator, "", "router|setup|nope|--format|frr", 4, "", `there is no Router named "nope"`},

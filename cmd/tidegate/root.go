@@ -4,13 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/internal/cli"
@@ -45,7 +43,7 @@ func rootCommand(a *cli.App) *cobra.Command {
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
 			a.DefaultToLocalNode()
 			a.TimeoutGiven = cmd.Flags().Changed("timeout")
-			return checkMandatoryFlags(cmd)
+			return cli.CheckFlags(cmd)
 		},
 	}
 	root.SetVersionTemplate("tidegate {{.Version}}\n")
@@ -93,17 +91,6 @@ func rootCommand(a *cli.App) *cobra.Command {
 	}
 	setUpHelp(root)
 	return root
-}
-
-// checkMandatoryFlags returns a usage error that names and describes the first required flag that
-// is not set.
-func checkMandatoryFlags(cmd *cobra.Command) (err error) {
-	cmd.Flags().VisitAll(func(f *pflag.Flag) {
-		if err == nil && !f.Changed && slices.Contains(f.Annotations[cobra.BashCompOneRequiredFlag], "true") {
-			err = &client.UsageError{Text: fmt.Sprintf("--%s is missing: %s; see %s --help", f.Name, strings.TrimSuffix(f.Usage, cli.MandatorySuffix), cmd.CommandPath())}
-		}
-	})
-	return err
 }
 
 // exitCodesTopic returns the help topic `tidegate help exit-codes`. Cobra treats a command without

@@ -2,8 +2,9 @@
 // the global flags, flag types, pagination, and the printing of errors.
 //
 // The commands are in the packages below it, by audience: oncall, configure, routers, admin, daemon
-// and practice. A typical command validates its flags, calls the cluster through package client,
-// and prints the response with package output. Command tidegate assembles them.
+// and practice. A typical command is declared with NewReadCommand or NewWriteCommand: it calls the
+// cluster through package client, and prints the response with package output. Command tidegate
+// assembles them.
 package cli
 
 import (

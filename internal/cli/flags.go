@@ -208,10 +208,6 @@ func FilterFormatNames() string {
 	return strings.Join(names[:len(names)-1], ", ") + " or " + names[len(names)-1]
 }
 
-// MandatorySuffix is appended to the usage text of a mandatory flag. checkMandatoryFlags removes it
-// when it quotes that text in an error.
-const MandatorySuffix = " (mandatory)"
-
 // SplitCommaList splits s at commas, and omits spaces and empty items.
 func SplitCommaList(s string) []string {
 	var out []string
@@ -236,8 +232,8 @@ func ValidateInterfaceName(flag, name string) error {
 
 // AddConfigFlag adds the mandatory flag --config to c.
 func AddConfigFlag(c *cobra.Command, file *string) {
-	c.Flags().StringVarP(file, "config", "c", "", "the config file"+MandatorySuffix)
-	c.MarkFlagRequired("config") //nolint:errcheck // fails only for a flag that does not exist
+	c.Flags().StringVarP(file, "config", "c", "", "the config file")
+	RequireFlags(c, "config")
 }
 
 // TimeParser returns the parser for times on the command line, set to the current time in the user's

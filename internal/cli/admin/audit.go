@@ -35,23 +35,20 @@ func auditListCommand(a *cli.App) *cobra.Command {
 	var req pb.AuditServiceListRequest
 	var since string
 	var leases bool
-	c := a.NewLongRunningCommand("list", "list audit records, newest first", "", cli.ExactArgs(),
-		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
+	c := cli.NewReadCommand(a, "list", "list audit records, newest first", "", cli.ExactArgs(),
+		(*output.Printer).Audit,
+		func(ctx context.Context, c *client.Client, _ []string) (*pb.AuditServiceListResponse, error) {
 			if since != "" {
 				from, err := a.ParseSince(since)
 				if err != nil {
-					return err
+					return nil, err
 				}
 				if !from.IsZero() {
 					req.Since = timestamppb.New(from)
 				}
 			}
 			req.NewestFirst, req.WithoutLeases = true, !leases
-			r, err := c.Audit.List(ctx, &req)
-			if err != nil {
-				return err
-			}
-			return p.Audit(r)
+			return c.Audit.List(ctx, &req)
 		})
 	f := c.Flags()
 	f.StringVar(&req.By, "by", "", "show only changes by this person, role or token, e.g. alice or operator/alice")

@@ -237,9 +237,6 @@ the highest APPLIED in tidegate cluster status, and join the others with empty d
 			if err != nil {
 				return err
 			}
-			if strings.TrimSpace(reason) == "" {
-				return &client.UsageError{Text: "--reason is missing; give a reason for the audit log"}
-			}
 			if err := requireConfirmation(cfg.Node, confirm); err != nil {
 				return err
 			}
@@ -256,7 +253,8 @@ the highest APPLIED in tidegate cluster status, and join the others with empty d
 			return nil
 		})
 	cli.AddConfigFlag(c, &file)
-	c.Flags().StringVar(&reason, "reason", "", "reason for the recovery, recorded in the audit log"+cli.MandatorySuffix)
+	c.Flags().StringVar(&reason, "reason", "", "reason for the recovery, recorded in the audit log")
 	c.Flags().StringVar(&confirm, "confirm", "", "name of the node, to confirm the recovery")
+	cli.RequireFlags(c, "reason")
 	return c
 }

@@ -50,120 +50,72 @@ func clusterStatusCommand(a *cli.App) *cobra.Command {
 }
 
 func clusterFreezeCommand(a *cli.App) *cobra.Command {
-	var w cli.WriteFlags
 	var limit time.Duration
-	cmd := a.NewClientCommand("freeze --reason TEXT", "stop policies from starting mitigations",
+	cmd := cli.NewWriteCommand(a, "freeze --reason TEXT", "stop policies from starting mitigations",
 		"While the cluster is frozen, policies do not start, escalate or resume mitigations: signals are only\n"+
 			"observed. Active mitigations are renewed, narrowed and ended as usual, and operators can still start\n"+
 			"and withdraw mitigations. To withdraw all mitigations in the same step, use\n"+
 			"tidegate mitigation withdraw-all --freeze.", cli.ExactArgs(),
-		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
-			reason, err := w.RequireReason()
-			if err != nil {
-				return err
-			}
-			r, err := c.Cluster.Freeze(ctx, &pb.FreezeRequest{RequestId: w.EnsureRequestID(a), Reason: reason, Duration: cli.OptionalDuration(limit)})
-			if err != nil {
-				return err
-			}
-			return p.ClusterFrozen(r)
+		(*output.Printer).ClusterFrozen,
+		func(ctx context.Context, c *client.Client, w cli.Write, _ []string) (*pb.FreezeResponse, error) {
+			return c.Cluster.Freeze(ctx, &pb.FreezeRequest{RequestId: w.ID(), Reason: w.Reason, Duration: cli.OptionalDuration(limit)})
 		})
 	cli.DurationVar(cmd.Flags(), &limit, "for", 0, "duration of the freeze, e.g. 2h (default: until tidegate cluster unfreeze)")
-	w.AddFlags(cmd)
 	return cmd
 }
 
 func clusterUnfreezeCommand(a *cli.App) *cobra.Command {
-	var w cli.WriteFlags
-	cmd := a.NewClientCommand("unfreeze --reason TEXT", "let policies start mitigations again", "", cli.ExactArgs(),
-		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
-			reason, err := w.RequireReason()
-			if err != nil {
-				return err
-			}
-			r, err := c.Cluster.Unfreeze(ctx, &pb.UnfreezeRequest{RequestId: w.EnsureRequestID(a), Reason: reason})
-			if err != nil {
-				return err
-			}
-			return p.ClusterUnfrozen(r)
+	return cli.NewWriteCommand(a, "unfreeze --reason TEXT", "let policies start mitigations again", "", cli.ExactArgs(),
+		(*output.Printer).ClusterUnfrozen,
+		func(ctx context.Context, c *client.Client, w cli.Write, _ []string) (*pb.UnfreezeResponse, error) {
+			return c.Cluster.Unfreeze(ctx, &pb.UnfreezeRequest{RequestId: w.ID(), Reason: w.Reason})
 		})
-	w.AddFlags(cmd)
-	return cmd
-}
-
-// newWriteCommand returns a command that changes the cluster's state. It adds the --reason and
-// --request-id flags, and passes their values to f.
-func newWriteCommand(a *cli.App, use, short, long string, args cobra.PositionalArgs,
-	f func(ctx context.Context, c *client.Client, p *output.Printer, args []string, id, reason string) error,
-) *cobra.Command {
-	var w cli.WriteFlags
-	cmd := a.NewClientCommand(use, short, long, args, func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-		reason, err := w.RequireReason()
-		if err != nil {
-			return err
-		}
-		return f(ctx, c, p, args, w.EnsureRequestID(a), reason)
-	})
-	w.AddFlags(cmd)
-	return cmd
 }
 
 func clusterJoinCommand(a *cli.App) *cobra.Command {
-	return newWriteCommand(a, "join NAME ADDRESS --reason TEXT", "add a running node to the cluster",
+	return cli.NewWriteCommand(a, "join NAME ADDRESS --reason TEXT", "add a running node to the cluster",
 		`ADDRESS is the host:port at which the other nodes reach the new node's gRPC API. The node must
 already be running without data, from a config file that lists the other members too. It receives the
 state and immediately announces the same rules as the other nodes. It becomes a voter once it has been
 in sync for ten seconds. For a node that is already a member, the command changes nothing.
 
   tidegate cluster join n4 192.0.2.4:7400 --reason "a fourth site"`, cli.ExactArgs("NAME", "ADDRESS"),
-		func(ctx context.Context, c *client.Client, p *output.Printer, args []string, id, reason string) error {
-			r, err := c.Cluster.Join(ctx, &pb.JoinRequest{RequestId: id, Reason: reason, Name: args[0], ApiAddress: args[1]})
-			if err != nil {
-				return err
-			}
-			return p.WriteResult(r)
+		cli.PrintResult,
+		func(ctx context.Context, c *client.Client, w cli.Write, args []string) (*pb.JoinResponse, error) {
+			return c.Cluster.Join(ctx, &pb.JoinRequest{RequestId: w.ID(), Reason: w.Reason, Name: args[0], ApiAddress: args[1]})
 		})
 }
 
 func clusterRemoveCommand(a *cli.App) *cobra.Command {
-	return newWriteCommand(a, "remove NAME --reason TEXT", "remove a node from the cluster",
+	return cli.NewWriteCommand(a, "remove NAME --reason TEXT", "remove a node from the cluster",
 		`The node withdraws its routes as soon as it learns of the removal, and the cluster no longer accepts
 its certificate. If it is the leader, it transfers leadership first. The removal is refused if too
 few of the remaining nodes are reachable to form a quorum.`, cli.ExactArgs("NAME"),
-		func(ctx context.Context, c *client.Client, p *output.Printer, args []string, id, reason string) error {
-			r, err := c.Cluster.Remove(ctx, &pb.RemoveRequest{RequestId: id, Reason: reason, Name: args[0]})
-			if err != nil {
-				return err
-			}
-			return p.WriteResult(r)
+		cli.PrintResult,
+		func(ctx context.Context, c *client.Client, w cli.Write, args []string) (*pb.RemoveResponse, error) {
+			return c.Cluster.Remove(ctx, &pb.RemoveRequest{RequestId: w.ID(), Reason: w.Reason, Name: args[0]})
 		})
 }
 
 func clusterTransferCommand(a *cli.App) *cobra.Command {
 	var to string
-	c := newWriteCommand(a, "transfer --reason TEXT", "hand over leadership to another node", "", cli.ExactArgs(),
-		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string, id, reason string) error {
-			r, err := c.Cluster.TransferLeader(ctx, &pb.TransferLeaderRequest{RequestId: id, Reason: reason, To: to})
-			if err != nil {
-				return err
-			}
-			return p.WriteResult(r)
+	c := cli.NewWriteCommand(a, "transfer --reason TEXT", "hand over leadership to another node", "", cli.ExactArgs(),
+		cli.PrintResult,
+		func(ctx context.Context, c *client.Client, w cli.Write, _ []string) (*pb.TransferLeaderResponse, error) {
+			return c.Cluster.TransferLeader(ctx, &pb.TransferLeaderRequest{RequestId: w.ID(), Reason: w.Reason, To: to})
 		})
 	c.Flags().StringVar(&to, "to", "", "the new leader (default: any node that has caught up)")
 	return c
 }
 
 func clusterFinalizeCommand(a *cli.App) *cobra.Command {
-	return newWriteCommand(a, "finalize --reason TEXT", "finish an upgrade, once all nodes run the new version",
+	return cli.NewWriteCommand(a, "finalize --reason TEXT", "finish an upgrade, once all nodes run the new version",
 		`Until an upgrade is finalized, the cluster writes only data that the older version can read, and
 refuses new features (level_not_finalized). This command first checks that every node runs a version
 that supports the new cluster level. After finalizing, you cannot downgrade to the older version.`, cli.ExactArgs(),
-		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string, id, reason string) error {
-			r, err := c.Cluster.FinalizeLevel(ctx, &pb.FinalizeLevelRequest{RequestId: id, Reason: reason})
-			if err != nil {
-				return err
-			}
-			return p.UpgradeFinalized(r)
+		(*output.Printer).UpgradeFinalized,
+		func(ctx context.Context, c *client.Client, w cli.Write, _ []string) (*pb.FinalizeLevelResponse, error) {
+			return c.Cluster.FinalizeLevel(ctx, &pb.FinalizeLevelRequest{RequestId: w.ID(), Reason: w.Reason})
 		})
 }
 

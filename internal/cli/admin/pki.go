@@ -258,22 +258,18 @@ func printExpiry(p *output.Printer, dir string) error {
 }
 
 func pkiStatusCommand(a *cli.App) *cobra.Command {
-	return a.NewClientCommand("status", "list the certificates in use and the revoked ones",
+	return cli.NewReadCommand(a, "status", "list the certificates in use and the revoked ones",
 		"Lists the certificates that clients have used at all reachable nodes, and the cluster's revocation list.", cli.ExactArgs(),
-		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
-			r, err := c.Certs.ListCertificates(ctx, &pb.ListCertificatesRequest{})
-			if err != nil {
-				return err
-			}
-			return p.Certificates(r)
+		(*output.Printer).Certificates,
+		func(ctx context.Context, c *client.Client, _ []string) (*pb.ListCertificatesResponse, error) {
+			return c.Certs.ListCertificates(ctx, &pb.ListCertificatesRequest{})
 		})
 }
 
 func pkiRevokeCommand(a *cli.App) *cobra.Command {
-	var w cli.WriteFlags
 	var dir string
 	var serials []string
-	c := a.NewClientCommand("revoke ROLE/NAME|PATH", "revoke certificates on all nodes",
+	c := cli.NewWriteCommand(a, "revoke ROLE/NAME|PATH", "revoke certificates on all nodes",
 		`Makes every node reject the certificates, and closes their connections, streams and web UI sessions.
 This cannot be undone. ROLE/NAME selects all certificates of that identity that the CA has listed or a
 node has seen. Certificates issued afterwards are valid.
@@ -281,24 +277,17 @@ node has seen. Certificates issued afterwards are valid.
   tidegate pki revoke operator/dave --reason "left the team"
   tidegate pki revoke detector/fnm --serial 5f3a9c --reason "renewed"
   tidegate pki revoke ./dave/cert.pem --reason "laptop stolen"`, cli.ExactArgs("ROLE/NAME|PATH"),
-		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			reason, err := w.RequireReason()
-			if err != nil {
-				return err
-			}
-			req := &pb.RevokeCertificatesRequest{RequestId: w.EnsureRequestID(a), Reason: reason, Identity: args[0], Serials: serials}
+		(*output.Printer).CertificatesRevoked,
+		func(ctx context.Context, c *client.Client, w cli.Write, args []string) (*pb.RevokeCertificatesResponse, error) {
+			req := &pb.RevokeCertificatesRequest{RequestId: w.ID(), Reason: w.Reason, Identity: args[0], Serials: serials}
 			if len(serials) == 0 {
+				var err error
 				if req.Identity, req.Serials, err = findCertificates(ctx, a, c, args[0], dir); err != nil {
-					return err
+					return nil, err
 				}
 			}
-			r, err := c.Certs.RevokeCertificates(ctx, req)
-			if err != nil {
-				return err
-			}
-			return p.CertificatesRevoked(r)
+			return c.Certs.RevokeCertificates(ctx, req)
 		})
-	w.AddFlags(c)
 	c.Flags().StringVar(&dir, "dir", "", caDirUsage)
 	c.Flags().StringSliceVar(&serials, "serial", nil,
 		"revoke only this hexadecimal serial number of ROLE/NAME; repeatable or comma-separated")

@@ -127,31 +127,18 @@ func writeTokenDir(a *cli.App, dir, token string) error {
 }
 
 func tokenListCommand(a *cli.App) *cobra.Command {
-	return a.NewClientCommand("list", "list tokens, including those that expired or were revoked in the last 30 days", "", cli.ExactArgs(),
-		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
-			r, err := c.Tokens.ListTokens(ctx, &pb.ListTokensRequest{})
-			if err != nil {
-				return err
-			}
-			return p.Tokens(r)
+	return cli.NewReadCommand(a, "list", "list tokens, including those that expired or were revoked in the last 30 days", "", cli.ExactArgs(),
+		(*output.Printer).Tokens,
+		func(ctx context.Context, c *client.Client, _ []string) (*pb.ListTokensResponse, error) {
+			return c.Tokens.ListTokens(ctx, &pb.ListTokensRequest{})
 		})
 }
 
 func tokenRevokeCommand(a *cli.App) *cobra.Command {
-	var w cli.WriteFlags
-	c := a.NewClientCommand("revoke NAME", "revoke a token immediately",
+	return cli.NewWriteCommand(a, "revoke NAME", "revoke a token immediately",
 		"Further requests with the token are refused, and its open streams are closed.", cli.ExactArgs("NAME"),
-		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			reason, err := w.RequireReason()
-			if err != nil {
-				return err
-			}
-			r, err := c.Tokens.RevokeToken(ctx, &pb.RevokeTokenRequest{RequestId: w.EnsureRequestID(a), Reason: reason, Name: args[0]})
-			if err != nil {
-				return err
-			}
-			return p.TokenRevoked(r)
+		(*output.Printer).TokenRevoked,
+		func(ctx context.Context, c *client.Client, w cli.Write, args []string) (*pb.RevokeTokenResponse, error) {
+			return c.Tokens.RevokeToken(ctx, &pb.RevokeTokenRequest{RequestId: w.ID(), Reason: w.Reason, Name: args[0]})
 		})
-	w.AddFlags(c)
-	return c
 }

@@ -44,13 +44,13 @@ Nothing is changed. The exit code is the same as for apply: 3 if the change woul
 
 func addFlags(f *cli.DocumentFlags, c *cobra.Command) {
 	c.Flags().StringArrayVarP(&f.Files, "file", "f", nil,
-		"file or directory with documents, or - for standard input; repeatable (mandatory)")
+		"file or directory with documents, or - for standard input; repeatable")
 	c.Flags().BoolVar(&f.Prune, "prune", false, "remove documents that are not in the files")
 	c.Flags().StringSliceVar(&f.Deletes, "delete", nil, "KIND/NAME of a document to delete in the same step, such as Customer/uni-a")
 	c.Flags().Uint32Var(&f.AllowRemovals, "allow-removals", 0, "number of links and protected blocks that you intend to remove")
 	c.Flags().BoolVar(&f.AcceptUntested, "accept-untested", false,
 		"accept router profiles without a recorded test run (sets accept_untested: true in their Router documents)")
-	c.MarkFlagRequired("file") //nolint:errcheck // fails only for a flag that does not exist
+	cli.RequireFlags(c, "file")
 }
 
 // parseDeleteFlags parses the values of --delete into document references.

@@ -69,13 +69,10 @@ func customerShowCommand(a *cli.App) *cobra.Command {
 }
 
 func customerLookupCommand(a *cli.App) *cobra.Command {
-	return a.NewClientCommand("lookup ADDRESS", "show the customer of an address, and whether it is protected", "", cli.ExactArgs("ADDRESS"),
-		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			r, err := c.Lookup(ctx, &pb.LookupRequest{Address: args[0]})
-			if err != nil {
-				return err
-			}
-			return p.Lookup(r)
+	return cli.NewReadCommand(a, "lookup ADDRESS", "show the customer of an address, and whether it is protected", "", cli.ExactArgs("ADDRESS"),
+		(*output.Printer).Lookup,
+		func(ctx context.Context, c *client.Client, args []string) (*pb.LookupResponse, error) {
+			return c.Lookup(ctx, &pb.LookupRequest{Address: args[0]})
 		})
 }
 

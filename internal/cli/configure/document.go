@@ -35,17 +35,14 @@ func documentListCommand(a *cli.App) *cobra.Command {
 }
 
 func documentGetCommand(a *cli.App) *cobra.Command {
-	return a.NewClientCommand("get KIND/NAME", "print one document in a form that apply accepts", "", cli.ExactArgs("KIND/NAME"),
-		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
+	return cli.NewReadCommand(a, "get KIND/NAME", "print one document in a form that apply accepts", "", cli.ExactArgs("KIND/NAME"),
+		(*output.Printer).Document,
+		func(ctx context.Context, c *client.Client, args []string) (*pb.GetDocumentResponse, error) {
 			ref, err := parseDocumentRef(args[0])
 			if err != nil {
-				return err
+				return nil, err
 			}
-			r, err := c.GetDocument(ctx, &pb.GetDocumentRequest{Ref: ref})
-			if err != nil {
-				return err
-			}
-			return p.Document(r)
+			return c.GetDocument(ctx, &pb.GetDocumentRequest{Ref: ref})
 		})
 }
 
@@ -64,35 +61,23 @@ space or more than a few links, confirm the number of removals with --allow-remo
   tidegate document delete Customer/uni-a Policy/floods --reason "contract ended"`
 
 func documentDeleteCommand(a *cli.App) *cobra.Command {
-	var w cli.WriteFlags
 	var allow uint32
 	var breakGlass bool
-	cmd := a.NewClientCommand("delete KIND/NAME... --reason TEXT", "delete documents", deleteLong, cli.OneOrMoreArgs("KIND/NAME"),
-		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			reason, err := w.RequireReason()
-			if err != nil {
-				return err
-			}
-			req := &pb.ApplyRequest{Reason: reason, AllowRemovals: allow, BreakGlass: breakGlass}
+	cmd := cli.NewWriteCommand(a, "delete KIND/NAME... --reason TEXT", "delete documents", deleteLong, cli.OneOrMoreArgs("KIND/NAME"),
+		cli.WithVerdict((*output.Printer).Applied),
+		func(ctx context.Context, c *client.Client, w cli.Write, args []string) (*pb.ApplyResponse, error) {
+			req := &pb.ApplyRequest{Reason: w.Reason, AllowRemovals: allow, BreakGlass: breakGlass}
 			for _, arg := range args {
 				ref, err := parseDocumentRef(arg)
 				if err != nil {
-					return err
+					return nil, err
 				}
 				req.Deletes = append(req.Deletes, ref)
 			}
-			req.RequestId = w.EnsureRequestID(a)
-			r, err := c.Apply(ctx, req)
-			if err != nil {
-				return err
-			}
-			if err := p.Applied(r); err != nil {
-				return err
-			}
-			return cli.MarkErrorAsPrinted(client.RequestError(r.GetVerdict()))
+			req.RequestId = w.ID()
+			return c.Apply(ctx, req)
 		})
 	cmd.Flags().Uint32Var(&allow, "allow-removals", 0, "number of links and protected blocks that you intend to remove")
 	cli.AddBreakGlassFlag(cmd, &breakGlass)
-	w.AddFlags(cmd)
 	return cmd
 }

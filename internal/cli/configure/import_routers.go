@@ -42,12 +42,6 @@ func importRoutersCommand(a *cli.App) *cobra.Command {
 	var ignore []string
 	c := a.NewCommand("routers FILE|DIR...", "print documents for the links in router configurations", importRoutersLong, cobra.MinimumNArgs(1),
 		func(ctx context.Context, p *output.Printer, args []string) error {
-			listAndCheck := list && check
-			protectAndList := f.protect && (list || check)
-			if listAndCheck || protectAndList {
-				return &client.UsageError{Text: "--list, --check and --protect are mutually exclusive; " +
-					"use --check to list unprotected subnets"}
-			}
 			if f.dir == "" {
 				f.noServerWarning = "no customers are known, and nothing counts as protected; set --server, or --dir with the documents"
 			}
@@ -82,6 +76,7 @@ func importRoutersCommand(a *cli.App) *cobra.Command {
 	f.addProtectFlag(c)
 	c.Flags().BoolVar(&list, "list", false, "list the subnets instead of printing documents")
 	c.Flags().BoolVar(&check, "check", false, "list the unprotected subnets instead of printing documents")
+	c.MarkFlagsMutuallyExclusive("list", "check", "protect")
 	return c
 }
 

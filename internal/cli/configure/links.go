@@ -32,14 +32,11 @@ func LinksCommand(a *cli.App) *cobra.Command {
 }
 
 func linksStatusCommand(a *cli.App) *cobra.Command {
-	return a.NewLongRunningCommand("status", "show how many link addresses are still in use, block deadlines, and blocking customers",
+	return cli.NewReadCommand(a, "status", "show how many link addresses are still in use, block deadlines, and blocking customers",
 		"  tidegate links status", cli.ExactArgs(),
-		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
-			r, err := c.Links.GetLinkSummary(ctx, &pb.GetLinkSummaryRequest{})
-			if err != nil {
-				return err
-			}
-			return p.LinkSummary(r)
+		(*output.Printer).LinkSummary,
+		func(ctx context.Context, c *client.Client, _ []string) (*pb.GetLinkSummaryResponse, error) {
+			return c.Links.GetLinkSummary(ctx, &pb.GetLinkSummaryRequest{})
 		})
 }
 
@@ -145,35 +142,32 @@ func linksNamedBy(ctx context.Context, c *client.Client, name string) ([]string,
 }
 
 func linksPlanCommand(a *cli.App) *cobra.Command {
-	var w cli.WriteFlags
 	var block, due string
 	var plan pb.LinkPlan
 	var cmd *cobra.Command
-	cmd = a.NewClientCommand("plan CUSTOMER|--block BLOCK --due DATE --reason TEXT",
+	cmd = cli.NewWriteCommand(a, "plan CUSTOMER|--block BLOCK --due DATE --reason TEXT",
 		"record a customer's migration plan, or the deadline for a link block",
 		`Fields that you do not specify are unchanged. --due "" clears the date.
 
   tidegate links plan uni-a --due YYYY-MM-DD --owner ann --moves-to 203.0.113.64/28 --reason "call with its technician"
   tidegate links plan --block links-4 --due YYYY-MM-DD --reason "project plan"`, cobra.MaximumNArgs(1),
-		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			reason, err := w.RequireReason()
-			if err != nil {
-				return err
-			}
+		cli.PrintResult,
+		func(ctx context.Context, c *client.Client, w cli.Write, args []string) (*pb.PlanLinksResponse, error) {
 			given := cmd.Flags().Changed
 			if (len(args) == 1) == given("block") {
-				return &client.UsageError{Text: "specify either a customer or --block, but not both"}
+				return nil, &client.UsageError{Text: "specify either a customer or --block, but not both"}
 			}
-			req := &pb.PlanLinksRequest{Reason: reason}
+			req := &pb.PlanLinksRequest{Reason: w.Reason}
 			if given("block") {
 				hasCustomerFlags := given("owner") || given("notes") || given("moves-to")
 				if !given("due") || hasCustomerFlags {
-					return &client.UsageError{Text: "--block requires --due, and cannot be combined with --owner, --notes or --moves-to"}
+					return nil, &client.UsageError{Text: "--block requires --due, and cannot be combined with --owner, --notes or --moves-to"}
 				}
 				req.Block, req.Due = block, due
 			} else {
+				var err error
 				if req.Plan, err = fetchLinkPlan(ctx, c, args[0]); err != nil {
-					return err
+					return nil, err
 				}
 				for name, change := range map[string]func(){
 					"due":      func() { req.Plan.Deadline = due },
@@ -186,12 +180,8 @@ func linksPlanCommand(a *cli.App) *cobra.Command {
 					}
 				}
 			}
-			req.RequestId = w.EnsureRequestID(a)
-			r, err := c.Links.PlanLinks(ctx, req)
-			if err != nil {
-				return err
-			}
-			return p.WriteResult(r)
+			req.RequestId = w.ID()
+			return c.Links.PlanLinks(ctx, req)
 		})
 	f := cmd.Flags()
 	f.StringVar(&block, "block", "", "protected block whose deadline to set")
@@ -201,7 +191,6 @@ func linksPlanCommand(a *cli.App) *cobra.Command {
 	f.StringSliceVar(&plan.MovesTo, "moves-to", nil,
 		"the customer's new source prefixes, such as its NAT pool; policies never discard all traffic to them")
 	cli.MarkSelectorFlags(cmd, "block")
-	w.AddFlags(cmd)
 	return cmd
 }
 

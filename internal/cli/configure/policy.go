@@ -28,24 +28,18 @@ func PolicyCommand(a *cli.App) *cobra.Command {
 }
 
 func policyListCommand(a *cli.App) *cobra.Command {
-	return a.NewLongRunningCommand("list", "list policies in the order in which they are evaluated", "", cli.ExactArgs(),
-		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
-			r, err := c.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: "Policy"})
-			if err != nil {
-				return err
-			}
-			return p.Policies(r)
+	return cli.NewReadCommand(a, "list", "list policies in the order in which they are evaluated", "", cli.ExactArgs(),
+		(*output.Printer).Policies,
+		func(ctx context.Context, c *client.Client, _ []string) (*pb.ListDocumentsResponse, error) {
+			return c.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: "Policy"})
 		})
 }
 
 func policyShowCommand(a *cli.App) *cobra.Command {
-	return a.NewClientCommand("show NAME", "print one policy in a form that apply accepts", "", cli.ExactArgs("NAME"),
-		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			r, err := c.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Policy", Name: args[0]}})
-			if err != nil {
-				return err
-			}
-			return p.Document(r)
+	return cli.NewReadCommand(a, "show NAME", "print one policy in a form that apply accepts", "", cli.ExactArgs("NAME"),
+		(*output.Printer).Document,
+		func(ctx context.Context, c *client.Client, args []string) (*pb.GetDocumentResponse, error) {
+			return c.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Policy", Name: args[0]}})
 		})
 }
 
@@ -93,13 +87,11 @@ func policyTestCommand(a *cli.App) *cobra.Command {
 			return nil
 		})
 	c.Flags().StringArrayVarP(&cases, "file", "f", nil,
-		"file or directory with test cases, or - for standard input; repeatable (mandatory)")
+		"file or directory with test cases, or - for standard input; repeatable")
 	c.Flags().StringArrayVar(&inventory, "inventory", nil,
-		"file or directory with documents, or - for standard input; repeatable (mandatory)")
+		"file or directory with documents, or - for standard input; repeatable")
 	c.Flags().BoolVar(&why, "why", false, "print the history of each case's mitigation, as mitigation show --why does")
-	for _, f := range []string{"file", "inventory"} {
-		c.MarkFlagRequired(f) //nolint:errcheck // fails only for a flag that does not exist
-	}
+	cli.RequireFlags(c, "file", "inventory")
 	return c
 }
 

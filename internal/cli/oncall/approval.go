@@ -35,13 +35,10 @@ func ApprovalCommand(a *cli.App) *cobra.Command {
 
 func approvalListCommand(a *cli.App) *cobra.Command {
 	var req pb.ListApprovalsRequest
-	c := a.NewLongRunningCommand("list", "list pending requests", "", cli.ExactArgs(),
-		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
-			r, err := c.Approvals.ListApprovals(ctx, &req)
-			if err != nil {
-				return err
-			}
-			return p.Approvals(r)
+	c := cli.NewReadCommand(a, "list", "list pending requests", "", cli.ExactArgs(),
+		(*output.Printer).Approvals,
+		func(ctx context.Context, c *client.Client, _ []string) (*pb.ListApprovalsResponse, error) {
+			return c.Approvals.ListApprovals(ctx, &req)
 		})
 	c.Flags().BoolVar(&req.IncludeDecided, "all", false, "include requests that were recently approved, rejected or expired")
 	return c
@@ -99,19 +96,9 @@ func approvalApproveCommand(a *cli.App) *cobra.Command {
 }
 
 func approvalRejectCommand(a *cli.App) *cobra.Command {
-	var w cli.WriteFlags
-	cmd := a.NewClientCommand("reject ID --reason TEXT", "reject a pending request, or cancel your own", "", cli.ExactArgs("ID"),
-		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			reason, err := w.RequireReason()
-			if err != nil {
-				return err
-			}
-			r, err := c.Approvals.Reject(ctx, &pb.RejectRequest{RequestId: w.EnsureRequestID(a), Reason: reason, Id: args[0]})
-			if err != nil {
-				return err
-			}
-			return p.Rejected(r)
+	return cli.NewWriteCommand(a, "reject ID --reason TEXT", "reject a pending request, or cancel your own", "", cli.ExactArgs("ID"),
+		(*output.Printer).Rejected,
+		func(ctx context.Context, c *client.Client, w cli.Write, args []string) (*pb.RejectResponse, error) {
+			return c.Approvals.Reject(ctx, &pb.RejectRequest{RequestId: w.ID(), Reason: w.Reason, Id: args[0]})
 		})
-	w.AddFlags(cmd)
-	return cmd
 }

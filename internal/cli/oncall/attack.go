@@ -133,13 +133,10 @@ and adds no exception. To find the ID, run tidegate attack list --since 24h.`
 func attackMarkCommand(a *cli.App) *cobra.Command {
 	var undo bool
 	var reason string
-	c := a.NewLongRunningCommand("mark INCIDENT --reason TEXT", "mark an incident as not an attack", attackMarkLong, cli.ExactArgs("INCIDENT"),
-		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			r, err := c.Incidents.MarkIncident(ctx, &pb.MarkIncidentRequest{Id: args[0], NotAnAttack: !undo, Reason: client.ToUTF8(reason)})
-			if err != nil {
-				return err
-			}
-			return p.MarkedIncident(r)
+	c := cli.NewReadCommand(a, "mark INCIDENT --reason TEXT", "mark an incident as not an attack", attackMarkLong, cli.ExactArgs("INCIDENT"),
+		(*output.Printer).MarkedIncident,
+		func(ctx context.Context, c *client.Client, args []string) (*pb.MarkIncidentResponse, error) {
+			return c.Incidents.MarkIncident(ctx, &pb.MarkIncidentRequest{Id: args[0], NotAnAttack: !undo, Reason: client.ToUTF8(reason)})
 		})
 	c.Flags().StringVar(&reason, "reason", "", "description of the traffic, explaining why it was not an attack"+cli.MandatorySuffix)
 	c.Flags().BoolVar(&undo, "undo", false, "remove the false alarm mark")

@@ -52,22 +52,12 @@ func openBrowser(ctx context.Context, url string) error {
 }
 
 func deskRevokeCommand(a *cli.App) *cobra.Command {
-	var w cli.WriteFlags
-	c := a.NewClientCommand("revoke NAME", "sign a user out of the web UI on all nodes",
+	return cli.NewWriteCommand(a, "revoke NAME", "sign a user out of the web UI on all nodes",
 		`Ends all web UI sessions of the user NAME, in any role and for any customer. CUSTOMER/NAME ends only
 the sessions for that customer. The user can still sign in again, so first disable the account at
 the identity provider, or revoke the token.`, cli.ExactArgs("NAME"),
-		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			reason, err := w.RequireReason()
-			if err != nil {
-				return err
-			}
-			r, err := c.Desk.RevokeSignIns(ctx, &pb.RevokeSignInsRequest{RequestId: w.EnsureRequestID(a), Reason: reason, Name: args[0]})
-			if err != nil {
-				return err
-			}
-			return p.SignInsRevoked(r)
+		(*output.Printer).SignInsRevoked,
+		func(ctx context.Context, c *client.Client, w cli.Write, args []string) (*pb.RevokeSignInsResponse, error) {
+			return c.Desk.RevokeSignIns(ctx, &pb.RevokeSignInsRequest{RequestId: w.ID(), Reason: w.Reason, Name: args[0]})
 		})
-	w.AddFlags(c)
-	return c
 }

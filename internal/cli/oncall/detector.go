@@ -25,55 +25,33 @@ func DetectorCommand(a *cli.App) *cobra.Command {
 }
 
 func detectorListCommand(a *cli.App) *cobra.Command {
-	return a.NewClientCommand("list", "list detectors with active mitigations, and those in quarantine", "", cli.ExactArgs(),
-		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
-			r, err := c.Cluster.ListDetectors(ctx, &pb.ListDetectorsRequest{})
-			if err != nil {
-				return err
-			}
-			return p.Detectors(r)
+	return cli.NewReadCommand(a, "list", "list detectors with active mitigations, and those in quarantine", "", cli.ExactArgs(),
+		(*output.Printer).Detectors,
+		func(ctx context.Context, c *client.Client, _ []string) (*pb.ListDetectorsResponse, error) {
+			return c.Cluster.ListDetectors(ctx, &pb.ListDetectorsRequest{})
 		})
 }
 
 func detectorQuarantineCommand(a *cli.App) *cobra.Command {
-	var w cli.WriteFlags
 	var limit time.Duration
-	cmd := a.NewClientCommand("quarantine NAME --reason TEXT", "stop the signals of a detector from starting mitigations",
+	cmd := cli.NewWriteCommand(a, "quarantine NAME --reason TEXT", "stop the signals of a detector from starting mitigations",
 		"Signals from a quarantined detector do not start or escalate mitigations. Existing mitigations stay\n"+
 			"active while the attack is reported, and then until their lifetime expires. Withdraw any that are\n"+
 			"false positives.", cli.ExactArgs("NAME"),
-		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			reason, err := w.RequireReason()
-			if err != nil {
-				return err
-			}
-			r, err := c.Cluster.QuarantineDetector(ctx, &pb.QuarantineDetectorRequest{RequestId: w.EnsureRequestID(a), Reason: reason, Detector: args[0], Duration: cli.OptionalDuration(limit)})
-			if err != nil {
-				return err
-			}
-			return p.DetectorQuarantined(r)
+		(*output.Printer).DetectorQuarantined,
+		func(ctx context.Context, c *client.Client, w cli.Write, args []string) (*pb.QuarantineDetectorResponse, error) {
+			return c.Cluster.QuarantineDetector(ctx, &pb.QuarantineDetectorRequest{RequestId: w.ID(), Reason: w.Reason, Detector: args[0], Duration: cli.OptionalDuration(limit)})
 		})
 	cli.DurationVar(cmd.Flags(), &limit, "for", 0, "duration of the quarantine, e.g. 24h (default: until tidegate detector release)")
-	w.AddFlags(cmd)
 	return cmd
 }
 
 func detectorReleaseCommand(a *cli.App) *cobra.Command {
-	var w cli.WriteFlags
-	cmd := a.NewClientCommand("release NAME --reason TEXT", "end the quarantine of a detector", "", cli.ExactArgs("NAME"),
-		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			reason, err := w.RequireReason()
-			if err != nil {
-				return err
-			}
-			r, err := c.Cluster.ReleaseDetector(ctx, &pb.ReleaseDetectorRequest{RequestId: w.EnsureRequestID(a), Reason: reason, Detector: args[0]})
-			if err != nil {
-				return err
-			}
-			return p.DetectorReleased(r)
+	return cli.NewWriteCommand(a, "release NAME --reason TEXT", "end the quarantine of a detector", "", cli.ExactArgs("NAME"),
+		(*output.Printer).DetectorReleased,
+		func(ctx context.Context, c *client.Client, w cli.Write, args []string) (*pb.ReleaseDetectorResponse, error) {
+			return c.Cluster.ReleaseDetector(ctx, &pb.ReleaseDetectorRequest{RequestId: w.ID(), Reason: w.Reason, Detector: args[0]})
 		})
-	w.AddFlags(cmd)
-	return cmd
 }
 
 const (
@@ -216,15 +194,12 @@ utilisation of their lines.`, cli.ExactArgs(),
 }
 
 func detectorForgetCommand(a *cli.App) *cobra.Command {
-	return a.NewClientCommand("forget NAME", "stop the alerts about a retired collector or exporter",
+	return cli.NewReadCommand(a, "forget NAME", "stop the alerts about a retired collector or exporter",
 		"NAME is a collector's name or an exporter's address, as shown by tidegate detector\n"+
 			"status. Stop the collector or exporter first: monitoring resumes if it sends again.",
 		cli.ExactArgs("NAME"),
-		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			r, err := c.Detection.ForgetCollector(ctx, &pb.ForgetCollectorRequest{Name: args[0]})
-			if err != nil {
-				return err
-			}
-			return p.CollectorForgotten(r)
+		(*output.Printer).CollectorForgotten,
+		func(ctx context.Context, c *client.Client, args []string) (*pb.ForgetCollectorResponse, error) {
+			return c.Detection.ForgetCollector(ctx, &pb.ForgetCollectorRequest{Name: args[0]})
 		})
 }

@@ -30,8 +30,6 @@ func mitigationExtendCommand(a *cli.App) *cobra.Command {
 			case lifetime < 0 || by < 0:
 				return &client.UsageError{Text: "the duration must not be negative; " +
 					"to end a mitigation sooner, use --lifetime with --shorten"}
-			case lifetime != 0 && by != 0:
-				return &client.UsageError{Text: "--by and --lifetime are mutually exclusive; use only one"}
 			}
 			reason, err := w.RequireReason()
 			if err != nil {
@@ -57,6 +55,7 @@ func mitigationExtendCommand(a *cli.App) *cobra.Command {
 		})
 	cli.DurationVar(cmd.Flags(), &by, "by", 0, "time to add to the current expiry time, e.g. 30m")
 	cli.DurationVar(cmd.Flags(), &lifetime, "lifetime", 0, "remaining lifetime, counted from now, e.g. 30m")
+	cmd.MarkFlagsMutuallyExclusive("by", "lifetime")
 	cmd.Flags().BoolVar(&shorten, "shorten", false, "with --lifetime: allow the mitigation to end sooner than before")
 	w.AddFlags(cmd)
 	cmd.Flags().Lookup("reason").Usage = "reason, recorded in the audit log but not shown with the mitigation" + cli.MandatorySuffix
@@ -96,30 +95,19 @@ func mitigationWithdrawCommand(a *cli.App) *cobra.Command {
 }
 
 func mitigationWithdrawAllCommand(a *cli.App) *cobra.Command {
-	var w cli.WriteFlags
 	var customer string
 	var freeze bool
 	var limit time.Duration
 	var breakGlass bool
-	cmd := a.NewClientCommand("withdraw-all --reason TEXT", "withdraw all mitigations, or all of one customer's", "", cli.ExactArgs(),
-		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
-			reason, err := w.RequireReason()
-			if err != nil {
-				return err
-			}
+	cmd := cli.NewWriteCommand(a, "withdraw-all --reason TEXT", "withdraw all mitigations, or all of one customer's", "", cli.ExactArgs(),
+		cli.WithVerdict((*output.Printer).WithdrawnAll),
+		func(ctx context.Context, c *client.Client, w cli.Write, _ []string) (*pb.WithdrawAllResponse, error) {
 			if limit != 0 && !freeze {
-				return &client.UsageError{Text: "--freeze-for requires --freeze"}
+				return nil, &client.UsageError{Text: "--freeze-for requires --freeze"}
 			}
-			r, err := c.Mitigations.WithdrawAll(ctx, &pb.WithdrawAllRequest{
-				RequestId: w.EnsureRequestID(a), Reason: reason, Customer: customer, Freeze: freeze, FreezeFor: cli.OptionalDuration(limit), BreakGlass: breakGlass,
+			return c.Mitigations.WithdrawAll(ctx, &pb.WithdrawAllRequest{
+				RequestId: w.ID(), Reason: w.Reason, Customer: customer, Freeze: freeze, FreezeFor: cli.OptionalDuration(limit), BreakGlass: breakGlass,
 			})
-			if err != nil {
-				return err
-			}
-			if err := p.WithdrawnAll(r); err != nil {
-				return err
-			}
-			return cli.MarkErrorAsPrinted(client.RequestError(r.GetVerdict()))
 		})
 	cmd.Flags().StringVar(&customer, "customer", "", "withdraw only this customer's mitigations")
 	cli.MarkSelectorFlags(cmd, "customer")
@@ -127,6 +115,5 @@ func mitigationWithdrawAllCommand(a *cli.App) *cobra.Command {
 		"also freeze the cluster in the same step, so that policies cannot restart the mitigations")
 	cli.DurationVar(cmd.Flags(), &limit, "freeze-for", 0, "duration of the freeze, e.g. 2h (default: until tidegate cluster unfreeze)")
 	cli.AddBreakGlassFlag(cmd, &breakGlass)
-	w.AddFlags(cmd)
 	return cmd
 }

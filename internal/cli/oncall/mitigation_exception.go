@@ -16,29 +16,17 @@ import (
 )
 
 func mitigationExceptionCommand(a *cli.App) *cobra.Command {
-	list := a.NewClientCommand("list", "list the traffic that was declared legitimate", "", cli.ExactArgs(),
-		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
-			r, err := c.Mitigations.ListExceptions(ctx, &pb.ListExceptionsRequest{})
-			if err != nil {
-				return err
-			}
-			return p.Exceptions(r)
+	list := cli.NewReadCommand(a, "list", "list the traffic that was declared legitimate", "", cli.ExactArgs(),
+		(*output.Printer).Exceptions,
+		func(ctx context.Context, c *client.Client, _ []string) (*pb.ListExceptionsResponse, error) {
+			return c.Mitigations.ListExceptions(ctx, &pb.ListExceptionsRequest{})
 		})
-	var w cli.WriteFlags
-	remove := a.NewClientCommand("remove ID --reason TEXT", "remove an exception, so that policies can mitigate its traffic again",
+	remove := cli.NewWriteCommand(a, "remove ID --reason TEXT", "remove an exception, so that policies can mitigate its traffic again",
 		"", cli.ExactArgs("ID"),
-		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			reason, err := w.RequireReason()
-			if err != nil {
-				return err
-			}
-			r, err := c.Mitigations.RemoveException(ctx, &pb.RemoveExceptionRequest{RequestId: w.EnsureRequestID(a), Reason: reason, Id: args[0]})
-			if err != nil {
-				return err
-			}
-			return p.ExceptionRemoved(r)
+		(*output.Printer).ExceptionRemoved,
+		func(ctx context.Context, c *client.Client, w cli.Write, args []string) (*pb.RemoveExceptionResponse, error) {
+			return c.Mitigations.RemoveException(ctx, &pb.RemoveExceptionRequest{RequestId: w.ID(), Reason: w.Reason, Id: args[0]})
 		})
-	w.AddFlags(remove)
 	return a.NewCommandGroup("exception", "add, list and remove exceptions for legitimate traffic", "", exceptionAddCommand(a), list, remove)
 }
 
@@ -51,48 +39,35 @@ Specify --source, --match or both. The exception does not apply to traffic above
     --start "2027-03-01 22:00" --end 6h --reason "telescope data"`
 
 func exceptionAddCommand(a *cli.App) *cobra.Command {
-	var w cli.WriteFlags
 	var start, end string
 	req := &pb.AddExceptionRequest{}
-	cmd := a.NewClientCommand("add --target PREFIX --max-rate RATE --end TIME --reason TEXT", "declare a planned transfer legitimate", exceptionAddLong, cli.ExactArgs(),
-		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) (err error) {
-			req.Reason, err = w.RequireReason()
-			if err != nil {
-				return err
-			}
-			if req.GetMaxBitsPerSecond() == 0 {
-				return &client.UsageError{Text: "--max-rate is missing: write the highest rate that you expect, such as 8Gbps"}
-			}
+	cmd := cli.NewWriteCommand(a, "add --target PREFIX --max-rate RATE --end TIME --reason TEXT", "declare a planned transfer legitimate", exceptionAddLong, cli.ExactArgs(),
+		(*output.Printer).ExceptionAdded,
+		func(ctx context.Context, c *client.Client, w cli.Write, _ []string) (*pb.AddExceptionResponse, error) {
+			req.Reason = w.Reason
 			if err := setExceptionPeriod(a, req, start, end); err != nil {
-				return err
+				return nil, err
 			}
-			req.RequestId = w.EnsureRequestID(a)
-			r, err := c.Exceptions.AddException(ctx, req)
-			if err != nil {
-				return err
-			}
-			return p.ExceptionAdded(r)
+			req.RequestId = w.ID()
+			return c.Exceptions.AddException(ctx, req)
 		})
 	f := cmd.Flags()
 	f.Bool("yes", false, "has no effect, because the command asks no question")
-	f.StringSliceVar(&req.Targets, "target", nil, "destination addresses or prefixes of one customer"+cli.MandatorySuffix)
+	f.StringSliceVar(&req.Targets, "target", nil, "destination addresses or prefixes of one customer")
 	f.StringSliceVar(&req.Sources, "source", nil, "source addresses or prefixes (default: any)")
 	f.StringVar(&req.Match, "match", "", "packets to match; see tidegate help match (default: all)")
-	cli.MeasuredRateVar(f, &req.MaxBitsPerSecond, "max-rate", spelling.Bits, "the highest legitimate rate, e.g. 8Gbps"+cli.MandatorySuffix)
+	cli.MeasuredRateVar(f, &req.MaxBitsPerSecond, "max-rate", spelling.Bits, "the highest legitimate rate, e.g. 8Gbps")
 	f.Uint32Var(&req.MaxSources, "max-sources", 0, "maximum number of legitimate sources (default: unlimited)")
 	f.StringVar(&start, "start", "", "when the exception starts (default: now)")
-	f.StringVar(&end, "end", "", "end time of the exception, or its duration, e.g. 6h"+cli.MandatorySuffix)
+	f.StringVar(&end, "end", "", "end time of the exception, e.g. 04:00, or its duration, e.g. 6h")
+	cli.RequireFlags(cmd, "target", "max-rate", "end")
 	cli.MarkSelectorFlags(cmd, "source", "match", "start")
-	w.AddFlags(cmd)
 	return cmd
 }
 
 // setExceptionPeriod parses the values of --start and --end into req. An end given as a duration is
 // sent as a lifetime, and any other end as an expiry time.
 func setExceptionPeriod(a *cli.App, req *pb.AddExceptionRequest, start, end string) error {
-	if end == "" {
-		return &client.UsageError{Text: "--end is missing: write a duration such as 6h, or a time such as 04:00"}
-	}
 	clock := a.TimeParser()
 	from, err := a.ParseTimeFlag("--start", start, clock.ParseStartTime)
 	if err != nil {

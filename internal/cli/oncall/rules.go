@@ -97,24 +97,15 @@ func newMitigationLookup(ctx context.Context, c *client.Client) func(id string) 
 }
 
 func rulesReleaseCommand(a *cli.App) *cobra.Command {
-	var w cli.WriteFlags
 	var key string
-	c := a.NewClientCommand("release ROUTER --reason TEXT", "release quarantined rules of a router",
+	c := cli.NewWriteCommand(a, "release ROUTER --reason TEXT", "release quarantined rules of a router",
 		`If a router closes its BGP session after receiving a rule, and again when that rule is retried alone,
 all nodes quarantine the rule for that router for a day. Release the rule once the router is fixed. If
 the router closes its session again, the rule is quarantined again.`, cli.ExactArgs("ROUTER"),
-		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			reason, err := w.RequireReason()
-			if err != nil {
-				return err
-			}
-			r, err := c.ReleaseRules(ctx, &pb.ReleaseRulesRequest{RequestId: w.EnsureRequestID(a), Reason: reason, Router: args[0], Key: key})
-			if err != nil {
-				return err
-			}
-			return p.RulesReleased(r)
+		(*output.Printer).RulesReleased,
+		func(ctx context.Context, c *client.Client, w cli.Write, args []string) (*pb.ReleaseRulesResponse, error) {
+			return c.ReleaseRules(ctx, &pb.ReleaseRulesRequest{RequestId: w.ID(), Reason: w.Reason, Router: args[0], Key: key})
 		})
 	c.Flags().StringVar(&key, "key", "", "release only the rule with this key, as shown by tidegate rules -o json")
-	w.AddFlags(c)
 	return c
 }

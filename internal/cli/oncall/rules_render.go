@@ -51,9 +51,6 @@ func rulesRenderCommand(a *cli.App) *cobra.Command {
 	var undo bool
 	c := a.NewLongRunningCommand("render --format FORMAT", "print the rules as configuration, for when BGP is down", renderLong, cli.ExactArgs(),
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
-			if format == "" {
-				return &client.UsageError{Text: "--format is missing; name one of " + renderFormatNames() + ", e.g. --format junos"}
-			}
 			f, err := render.ParseFormat(format)
 			if err != nil {
 				return &client.UsageError{Text: "--format: " + err.Error()}
@@ -73,7 +70,8 @@ func rulesRenderCommand(a *cli.App) *cobra.Command {
 			text, problems := write(f, items, options)
 			return printRenderedRules(a, p, f, text, problems)
 		})
-	c.Flags().StringVar(&format, "format", "", "junos, iosxr, bird, exabgp or gobgp"+cli.MandatorySuffix)
+	c.Flags().StringVar(&format, "format", "", "one of "+renderFormatNames())
+	cli.RequireFlags(c, "format")
 	c.Flags().StringSliceVar(&routers, "router", nil, "print only the rules for these routers (default: all routers)")
 	c.Flags().BoolVar(&undo, "undo", false, "print the configuration that removes the same rules")
 	return c

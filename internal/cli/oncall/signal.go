@@ -36,7 +36,7 @@ type signalFlags struct {
 
 func (f *signalFlags) addFlags(c *cobra.Command) {
 	s := &f.signal
-	c.Flags().StringVar(&s.AttackId, "attack", "", "ID that you choose for the attack"+cli.MandatorySuffix)
+	c.Flags().StringVar(&s.AttackId, "attack", "", "ID that you choose for the attack")
 	c.Flags().Uint64Var(&s.Seq, "seq", 1,
 		"sequence number of this report, higher than the previous one for the attack (mandatory for signal end)")
 	c.Flags().StringSliceVar(&s.Targets, "target", nil, "attacked prefix or address; repeatable or comma-separated")
@@ -56,7 +56,7 @@ func (f *signalFlags) addFlags(c *cobra.Command) {
 	c.Flags().BoolVar(&s.Inseparable, "inseparable", false, "report that no match can separate the attack from legitimate traffic")
 	c.Flags().StringVar(&s.Explanation, "explanation", "", "one-line explanation shown to operators")
 	c.Flags().BoolVar(&s.Drill, "drill", false, "mark the signal as a drill: it is evaluated, but no rules are announced")
-	c.MarkFlagRequired("attack") //nolint:errcheck // fails only for a flag that does not exist
+	cli.RequireFlags(c, "attack")
 }
 
 // buildSignal parses the protocol, port, length and signature flags into the signal, sets its

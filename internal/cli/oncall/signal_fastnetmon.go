@@ -64,11 +64,11 @@ would not help. However, FastNetMon also reports outgoing when a victim responds
 			n := &fastnetmon.Notifier{Store: store, Reporter: c.SignalServiceClient, Now: a.Now, Renamed: renamed, Drill: drill}
 			return outcomePrinter(a, p)(n.Notify(ctx, call, report))
 		})
-	c.Flags().StringVar(&dir, "state-dir", "", "directory that stores each victim's current attack"+cli.MandatorySuffix)
+	c.Flags().StringVar(&dir, "state-dir", "", "directory that stores each victim's current attack")
 	c.Flags().BoolVar(&outgoing, "outgoing", false, "also report attacks that FastNetMon calls outgoing")
 	c.Flags().BoolVar(&drill, "drill", false, "mark the signal as a drill: it is evaluated, but no rules are announced")
 	c.Flags().StringToStringVar(&renamed, "vector", nil, "map a FastNetMon attack type to a vector, e.g. ip_fragmentation=udp_flood")
-	c.MarkFlagRequired("state-dir") //nolint:errcheck // fails only for a flag that does not exist
+	cli.RequireFlags(c, "state-dir")
 	return c
 }
 

@@ -26,22 +26,19 @@ func UpstreamCommand(a *cli.App) *cobra.Command {
 }
 
 func upstreamListCommand(a *cli.App) *cobra.Command {
-	return a.NewClientCommand("list", "show transit utilisation and the traffic that providers discard",
+	return cli.NewReadCommand(a, "list", "show transit utilisation and the traffic that providers discard",
 		`A provider's transit links count as full when inbound traffic reaches 90 % of their capacity. Policies
 request a discard from the provider only then. Operators can request one at any time with
 tidegate mitigation start --upstream NAME.`, cli.ExactArgs(),
-		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
-			r, err := c.Upstreams.ListUpstreams(ctx, &pb.ListUpstreamsRequest{})
-			if err != nil {
-				return err
-			}
-			return p.Upstreams(r)
+		(*output.Printer).Upstreams,
+		func(ctx context.Context, c *client.Client, _ []string) (*pb.ListUpstreamsResponse, error) {
+			return c.Upstreams.ListUpstreams(ctx, &pb.ListUpstreamsRequest{})
 		})
 }
 
 func upstreamLoadCommand(a *cli.App) *cobra.Command {
 	var over time.Duration
-	c := a.NewClientCommand("load NAME RATE", "report the inbound rate over all transit circuits of a provider",
+	c := cli.NewReadCommand(a, "load NAME RATE", "report the inbound rate over all transit circuits of a provider",
 		`Use this command in scripts that poll interface counters. Report every few seconds, because each report
 is valid for 30 seconds.
 
@@ -49,12 +46,9 @@ is valid for 30 seconds.
 
 Interface counters omit 20 bytes per packet (preamble and inter-frame gap), so a flood of small packets
 saturates a circuit when the counters show 76 %. Report 8 × (bytes + 20 × packets) per second.`, cli.ExactArgs("NAME", "RATE"),
-		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			r, err := c.Upstreams.ReportLoad(ctx, &pb.ReportLoadRequest{Upstream: args[0], Rate: args[1], Over: cli.OptionalDuration(over)})
-			if err != nil {
-				return err
-			}
-			return p.LoadReported(r)
+		(*output.Printer).LoadReported,
+		func(ctx context.Context, c *client.Client, args []string) (*pb.ReportLoadResponse, error) {
+			return c.Upstreams.ReportLoad(ctx, &pb.ReportLoadRequest{Upstream: args[0], Rate: args[1], Over: cli.OptionalDuration(over)})
 		})
 	cli.DurationVar(c.Flags(), &over, "over", 0, "averaging time of the rate, e.g. 10s (default: an instantaneous value)")
 	return c
@@ -69,15 +63,12 @@ func ScrubberCommand(a *cli.App) *cobra.Command {
 }
 
 func scrubberListCommand(a *cli.App) *cobra.Command {
-	return a.NewClientCommand("list", "show the health and load of scrubbers, and the mitigations that use them",
+	return cli.NewReadCommand(a, "list", "show the health and load of scrubbers, and the mitigations that use them",
 		`The load is the sum of the rates that detectors report for the diverted attacks. Mitigations fall back
 while their scrubber is down, full or disabled, or its health is unknown.`, cli.ExactArgs(),
-		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
-			r, err := c.Scrubbers.ListScrubbers(ctx, &pb.ListScrubbersRequest{})
-			if err != nil {
-				return err
-			}
-			return p.Scrubbers(r)
+		(*output.Printer).Scrubbers,
+		func(ctx context.Context, c *client.Client, _ []string) (*pb.ListScrubbersResponse, error) {
+			return c.Scrubbers.ListScrubbers(ctx, &pb.ListScrubbersRequest{})
 		})
 }
 

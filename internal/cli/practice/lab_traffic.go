@@ -104,12 +104,12 @@ an address or prefix in the lab. Use it to turn a captured attack into a drill.
 			r.File = file
 			return traffic.Replay(ctx, r, p.W)
 		})
-	c.Flags().StringVar(&to, "to", "", "address or prefix that replaces the captured destinations"+cli.MandatorySuffix)
+	c.Flags().StringVar(&to, "to", "", "address or prefix that replaces the captured destinations")
 	c.Flags().StringVar(&from, "from", "", "address or prefix that replaces the captured sources (default: unchanged)")
 	c.Flags().StringVar(&r.Class, "class", "attack", "traffic class under which the packets are counted")
 	c.Flags().Float64Var(&r.Speed, "speed", 1, "replay speed, as a multiple of the original speed")
 	c.Flags().BoolVar(&r.Totals, "totals", false, "print only the final summary")
-	c.MarkFlagRequired("to") //nolint:errcheck // fails only for a flag that does not exist
+	cli.RequireFlags(c, "to")
 	return c
 }
 

@@ -28,13 +28,10 @@ output to bug reports. It contains the addresses in the router's rules, but no s
   tidegate router record edge1 --config n1.yaml > edge1.txt`
 
 func routerCountersCommand(a *cli.App) *cobra.Command {
-	return a.NewLongRunningCommand("counters", "show which routers report counters, and why polls fail", routerCountersLong, cli.ExactArgs(),
-		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
-			r, err := c.ListPeers(ctx, &pb.ListPeersRequest{})
-			if err != nil {
-				return err
-			}
-			return p.Counters(r)
+	return cli.NewReadCommand(a, "counters", "show which routers report counters, and why polls fail", routerCountersLong, cli.ExactArgs(),
+		(*output.Printer).Counters,
+		func(ctx context.Context, c *client.Client, _ []string) (*pb.ListPeersResponse, error) {
+			return c.ListPeers(ctx, &pb.ListPeersRequest{})
 		})
 }
 
@@ -81,12 +78,9 @@ func routerRecordCommand(a *cli.App) *cobra.Command {
 
 // PeersCommand returns the command "tidegate peers".
 func PeersCommand(a *cli.App) *cobra.Command {
-	return a.NewLongRunningCommand("peers", "show the BGP sessions of all nodes", "", cli.ExactArgs(),
-		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
-			r, err := c.ListPeers(ctx, &pb.ListPeersRequest{})
-			if err != nil {
-				return err
-			}
-			return p.Peers(r)
+	return cli.NewReadCommand(a, "peers", "show the BGP sessions of all nodes", "", cli.ExactArgs(),
+		(*output.Printer).Peers,
+		func(ctx context.Context, c *client.Client, _ []string) (*pb.ListPeersResponse, error) {
+			return c.ListPeers(ctx, &pb.ListPeersRequest{})
 		})
 }

@@ -60,10 +60,6 @@ func routerQualifyCommand(a *cli.App) *cobra.Command {
 	cmd := a.NewCommand("qualify NAME --receiver HOST --reason TEXT", "test which types of rule a router enforces correctly",
 		routerQualifyLong, cli.ExactArgs("NAME"),
 		func(ctx context.Context, p *output.Printer, args []string) error {
-			if f.receiver == "" {
-				return &client.UsageError{Text: "--receiver is missing: start tidegate router receiver behind the router, " +
-					"and pass its address"}
-			}
 			reason, err := f.write.RequireReason()
 			if err != nil {
 				return err
@@ -83,7 +79,8 @@ func routerQualifyCommand(a *cli.App) *cobra.Command {
 				return finishQualification(ctx, a, p, f.out, cluster, target, result)
 			})
 		})
-	cmd.Flags().StringVar(&f.receiver, "receiver", "", "HOST or HOST:PORT of tidegate router receiver"+cli.MandatorySuffix)
+	cmd.Flags().StringVar(&f.receiver, "receiver", "", "HOST or HOST:PORT of tidegate router receiver, which you start behind the router")
+	cli.RequireFlags(cmd, "receiver")
 	cmd.Flags().StringVar(&f.write.Reason, "reason", "", "reason, recorded in the audit log"+cli.MandatorySuffix)
 	cmd.Flags().StringVar(&f.out, "out", "", "also write the resulting documents to this file, for tidegate apply")
 	cmd.Flags().BoolVar(&f.all, "all", false, "also test rule types that the router is known to handle incorrectly; for lab routers only")
@@ -180,10 +177,6 @@ func routerReceiverCommand(a *cli.App) *cobra.Command {
 	var texts []string
 	cmd := a.NewCommand("receiver --listen ADDRESS --prefix PREFIX", "receive the probes of router qualify", routerReceiverLong, cli.ExactArgs(),
 		func(ctx context.Context, _ *output.Printer, _ []string) error {
-			if listen == "" || len(texts) == 0 {
-				return &client.UsageError{Text: "--listen or --prefix is missing: " +
-					"set --listen to an address of this host that the sender can reach, and --prefix to the router's test prefixes"}
-			}
 			var prefixes []netip.Prefix
 			for _, text := range texts {
 				p, err := spelling.Prefix(text)
@@ -199,8 +192,10 @@ func routerReceiverCommand(a *cli.App) *cobra.Command {
 			a.PrintNotice(fmt.Sprintf("listening on %s for probes to %s; stop with Ctrl-C", withDefaultProbePort(listen), space.List(prefixes)))
 			return receiver.Serve(ctx, a.PrintNotice)
 		})
-	cmd.Flags().StringVar(&listen, "listen", "", fmt.Sprintf("ADDRESS or ADDRESS:PORT for the sender's connection; port %d by default"+cli.MandatorySuffix, probe.DefaultPort))
-	cmd.Flags().StringSliceVar(&texts, "prefix", nil, "the router's test prefixes"+cli.MandatorySuffix)
+	cmd.Flags().StringVar(&listen, "listen", "",
+		fmt.Sprintf("ADDRESS or ADDRESS:PORT of this host that the sender can reach; port %d by default", probe.DefaultPort))
+	cmd.Flags().StringSliceVar(&texts, "prefix", nil, "the router's test prefixes")
+	cli.RequireFlags(cmd, "listen", "prefix")
 	return cmd
 }
 
