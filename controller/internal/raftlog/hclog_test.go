@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/hashicorp/go-hclog"
 
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
@@ -32,12 +33,6 @@ func TestRaftLoggerThrottlesRepeatedWarnings(t *testing.T) {
 		}
 		l.Info("never mind", "term", i)
 	}
-	for i := range 2 * maxTrackedWarnings { // the throttle must not grow without bound
-		l.Warn("something", "peer", i)
-	}
-	if n := len(l.(raftLogger).throttle.warnings); n > maxTrackedWarnings {
-		t.Errorf("%d warnings are remembered, want at most %d", n, maxTrackedWarnings)
-	}
 	var got []string
 	for line := range strings.Lines(out.String()) {
 		if strings.Contains(line, "contact") {
@@ -52,5 +47,17 @@ func TestRaftLoggerThrottlesRepeatedWarnings(t *testing.T) {
 	}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Errorf("logged warnings (-want +got):\n%s", d)
+	}
+}
+
+// TestThrottleStaysBounded checks that distinct warnings do not make the throttle grow without
+// bound.
+func TestThrottleStaysBounded(t *testing.T) {
+	s := newSink(slog.New(slog.DiscardHandler), func() wanted.Instant { return 0 })
+	for i := range 2 * maxTrackedWarnings {
+		s.Accept("raft", hclog.Warn, "something", "peer", i)
+	}
+	if n := len(s.throttle.warnings); n > maxTrackedWarnings {
+		t.Errorf("%d warnings are remembered, want at most %d", n, maxTrackedWarnings)
 	}
 }

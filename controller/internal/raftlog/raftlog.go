@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"log"
 	"log/slog"
 	"sync"
 	"time"
@@ -26,21 +25,24 @@ const (
 	maxTrackedWarnings = 256
 )
 
-// raftLogger adapts a slog.Logger to the hclog.Logger interface that raft uses. Warnings and errors
-// keep their log level and are throttled. All other messages are logged at debug level.
-type raftLogger struct {
-	log      *slog.Logger
-	name     string
-	args     []any
-	throttle *warningThrottle // shared with derived loggers
-}
-
-var _ hclog.Logger = raftLogger{}
-
 // New returns a logger for raft that writes to l. The function elapsed is the clock for throttling
 // warnings.
 func New(l *slog.Logger, elapsed func() wanted.Instant) hclog.Logger {
-	return raftLogger{log: l, name: "raft", throttle: &warningThrottle{elapsed: elapsed, warnings: make(map[string]*throttledWarning)}}
+	// The logger's own output is turned off. A sink receives every message regardless.
+	logger := hclog.NewInterceptLogger(&hclog.LoggerOptions{Level: hclog.Off, Output: io.Discard})
+	logger.RegisterSink(newSink(l, elapsed))
+	return logger
+}
+
+// sink writes raft's messages to a slog.Logger. Warnings and errors keep their log level and are
+// throttled. All other messages are logged at debug level.
+type sink struct {
+	log      *slog.Logger
+	throttle warningThrottle
+}
+
+func newSink(l *slog.Logger, elapsed func() wanted.Instant) *sink {
+	return &sink{log: l, throttle: warningThrottle{elapsed: elapsed, warnings: make(map[string]*throttledWarning)}}
 }
 
 // warningThrottle tracks recently logged warnings in order to suppress repetitions.
@@ -91,8 +93,8 @@ func (s *warningThrottle) shouldSuppress(msg string, args []any) (suppress bool,
 	return false, suppressed
 }
 
-// Log implements hclog.Logger.
-func (l raftLogger) Log(level hclog.Level, msg string, args ...any) {
+// Accept implements hclog.SinkAdapter.
+func (s *sink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 	to := slog.LevelDebug
 	switch level {
 	case hclog.Warn:
@@ -102,7 +104,7 @@ func (l raftLogger) Log(level hclog.Level, msg string, args ...any) {
 	case hclog.NoLevel, hclog.Trace, hclog.Debug, hclog.Info, hclog.Off:
 	}
 	if to > slog.LevelDebug {
-		suppress, suppressed := l.throttle.shouldSuppress(msg, args)
+		suppress, suppressed := s.throttle.shouldSuppress(msg, args)
 		if suppress {
 			return
 		}
@@ -110,88 +112,5 @@ func (l raftLogger) Log(level hclog.Level, msg string, args ...any) {
 			args = append(args[:len(args):len(args)], "repeated", suppressed)
 		}
 	}
-	l.log.Log(context.Background(), to, "raft: "+msg, args...) //nolint:sloglint // the message is raft's own
-}
-
-// Trace implements hclog.Logger.
-func (l raftLogger) Trace(msg string, args ...any) { l.Log(hclog.Trace, msg, args...) }
-
-// Debug implements hclog.Logger.
-func (l raftLogger) Debug(msg string, args ...any) { l.Log(hclog.Debug, msg, args...) }
-
-// Info implements hclog.Logger.
-func (l raftLogger) Info(msg string, args ...any) { l.Log(hclog.Info, msg, args...) }
-
-// Warn implements hclog.Logger.
-func (l raftLogger) Warn(msg string, args ...any) { l.Log(hclog.Warn, msg, args...) }
-
-// Error implements hclog.Logger.
-func (l raftLogger) Error(msg string, args ...any) { l.Log(hclog.Error, msg, args...) }
-
-// IsTrace implements hclog.Logger.
-func (l raftLogger) IsTrace() bool { return false }
-
-// IsDebug implements hclog.Logger.
-func (l raftLogger) IsDebug() bool { return l.log.Enabled(context.Background(), slog.LevelDebug) }
-
-// IsInfo implements hclog.Logger.
-func (l raftLogger) IsInfo() bool { return l.IsDebug() }
-
-// IsWarn implements hclog.Logger.
-func (l raftLogger) IsWarn() bool { return true }
-
-// IsError implements hclog.Logger.
-func (l raftLogger) IsError() bool { return true }
-
-// ImpliedArgs implements hclog.Logger.
-func (l raftLogger) ImpliedArgs() []any { return l.args }
-
-// With implements hclog.Logger.
-func (l raftLogger) With(args ...any) hclog.Logger {
-	return raftLogger{
-		log: l.log.With(args...), name: l.name, args: append(l.args[:len(l.args):len(l.args)], args...), throttle: l.throttle,
-	}
-}
-
-// Name implements hclog.Logger.
-func (l raftLogger) Name() string { return l.name }
-
-// Named implements hclog.Logger.
-func (l raftLogger) Named(name string) hclog.Logger {
-	l.name += "." + name
-	return l
-}
-
-// ResetNamed implements hclog.Logger.
-func (l raftLogger) ResetNamed(name string) hclog.Logger {
-	l.name = name
-	return l
-}
-
-// SetLevel implements hclog.Logger. It does nothing, because the slog handler controls the log
-// level.
-func (l raftLogger) SetLevel(hclog.Level) {}
-
-// GetLevel implements hclog.Logger.
-func (l raftLogger) GetLevel() hclog.Level {
-	if l.IsDebug() {
-		return hclog.Debug
-	}
-	return hclog.Warn
-}
-
-// StandardLogger implements hclog.Logger.
-func (l raftLogger) StandardLogger(opts *hclog.StandardLoggerOptions) *log.Logger {
-	return log.New(l.StandardWriter(opts), "", 0)
-}
-
-// StandardWriter implements hclog.Logger.
-func (l raftLogger) StandardWriter(*hclog.StandardLoggerOptions) io.Writer { return raftLogWriter{l} }
-
-type raftLogWriter struct{ log raftLogger }
-
-// Write implements io.Writer.
-func (w raftLogWriter) Write(b []byte) (int, error) {
-	w.log.Warn(string(b))
-	return len(b), nil
+	s.log.Log(context.Background(), to, "raft: "+msg, args...) //nolint:sloglint // the message is raft's own
 }
