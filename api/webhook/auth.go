@@ -7,7 +7,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"math"
 	"net/http"
 	"strconv"
 	"strings"
@@ -170,36 +169,6 @@ func (s *verifier) finishSignatureClaim(p *requestSignature, processed bool) {
 	} else {
 		delete(s.seen, p.sum)
 	}
-}
-
-// tokenBucket limits the rate of requests.
-type tokenBucket struct {
-	rate, burst float64
-
-	mu         sync.Mutex // guards the fields below
-	tokens     float64
-	lastRefill time.Time
-}
-
-func newTokenBucket(perSecond float64, now time.Time) *tokenBucket {
-	burst := math.Max(1, 2*perSecond)
-	return &tokenBucket{rate: perSecond, burst: burst, tokens: burst, lastRefill: now}
-}
-
-// acquire consumes one token and returns 0. If no token is available, it returns the time until the
-// next one is.
-func (b *tokenBucket) acquire(now time.Time) (wait time.Duration) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if d := now.Sub(b.lastRefill); d > 0 {
-		b.tokens = math.Min(b.burst, b.tokens+d.Seconds()*b.rate)
-		b.lastRefill = now
-	}
-	if b.tokens < 1 {
-		return max(time.Duration((1-b.tokens)/b.rate*float64(time.Second)), time.Millisecond)
-	}
-	b.tokens--
-	return 0
 }
 
 func unavailableError(text string, wait time.Duration) error {

@@ -76,7 +76,7 @@ func (h *Handler) authenticateAndReport(w http.ResponseWriter, r *http.Request, 
 		return err
 	}
 	if one.Proof != HMAC {
-		err = one.checkRateLimit(received)
+		err = one.checkRateLimit(h.deps.Now())
 	}
 	if err != nil {
 		return err
@@ -89,7 +89,7 @@ func (h *Handler) authenticateAndReport(w http.ResponseWriter, r *http.Request, 
 		if err := one.secret.verifySignature(&p, body); err != nil {
 			return err
 		}
-		if err := one.checkRateLimit(received); err != nil {
+		if err := one.checkRateLimit(h.deps.Now()); err != nil {
 			return err
 		}
 	}
@@ -139,12 +139,14 @@ func (h *Handler) authenticateBeforeBody(r *http.Request, one *activeHook, p *re
 }
 
 // checkRateLimit counts an authenticated request against the webhook's rate limit, and returns a
-// retryable error if the limit is exceeded.
+// retryable error if the limit is exceeded. The time must be current, because the limiter would
+// count the period since an earlier time twice.
 func (h *activeHook) checkRateLimit(now time.Time) error {
-	if wait := h.limit.acquire(now); wait > 0 {
-		return unavailableError(fmt.Sprintf("webhook %s is limited to %v requests per second", h.Name, h.PerSecond), wait)
+	if h.limit.AllowN(now, 1) {
+		return nil
 	}
-	return nil
+	wait := time.Duration((1 - h.limit.TokensAt(now)) / h.PerSecond * float64(time.Second))
+	return unavailableError(fmt.Sprintf("webhook %s is limited to %v requests per second", h.Name, h.PerSecond), max(wait, time.Millisecond))
 }
 
 // reportAndRespond converts the body into signals, submits them and writes the response. The result

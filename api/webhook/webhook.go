@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/time/rate"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
@@ -128,7 +129,7 @@ type activeHook struct {
 	Hook
 	mapping *mapping
 	secret  *verifier // nil if Proof is Certificate
-	limit   *tokenBucket
+	limit   *rate.Limiter
 	uploads uploadTracker
 	slots   chan struct{}
 	vouched auth.Vouched
@@ -157,7 +158,7 @@ func New(cfg Config, deps Deps) (*Handler, error) {
 		if _, twice := h.hooks[c.Name]; twice {
 			return nil, fmt.Errorf("cannot create webhook %q: the name is used twice", c.Name)
 		}
-		one, err := newHook(c, deps.Now())
+		one, err := newHook(c)
 		if err != nil {
 			return nil, fmt.Errorf("cannot create webhook %q: %w", c.Name, err)
 		}
@@ -171,7 +172,7 @@ func New(cfg Config, deps Deps) (*Handler, error) {
 	return h, nil
 }
 
-func newHook(c Hook, now time.Time) (*activeHook, error) {
+func newHook(c Hook) (*activeHook, error) {
 	if err := auth.CheckName(c.Name); err != nil {
 		return nil, err
 	}
@@ -194,7 +195,7 @@ func newHook(c Hook, now time.Time) (*activeHook, error) {
 	if c.PerSecond == 0 {
 		one.PerSecond = DefaultPerSecond
 	}
-	one.limit = newTokenBucket(one.PerSecond, now)
+	one.limit = rate.NewLimiter(rate.Limit(one.PerSecond), max(1, int(2*one.PerSecond)))
 	return one, nil
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/semaphore"
+	"golang.org/x/time/rate"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -85,10 +86,8 @@ type Limiter struct {
 
 // Bucket holds one principal's token bucket and concurrency counters.
 type Bucket struct {
-	tokens     float64
-	refilledAt time.Duration
-	rate       float64
-	streams    int
+	calls   *rate.Limiter
+	streams int
 
 	// documents and restDocuments count the open gRPC and REST requests that carry documents.
 	documents, restDocuments int
@@ -110,20 +109,25 @@ func (l *Limiter) ConsumeToken(c auth.Caller) error { return l.ConsumeTokens(c, 
 
 // ConsumeTokens takes the given number of tokens from the caller's rate limit bucket, or returns an
 // error if the bucket has less than one. If the number is 0, it only checks the limit.
-func (l *Limiter) ConsumeTokens(c auth.Caller, calls float64) error {
+func (l *Limiter) ConsumeTokens(c auth.Caller, calls int) error {
 	if c.Role == auth.Member {
 		return nil
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	b := l.refilledBucket(c)
-	if b.tokens < 1 {
-		wait := time.Duration((1 - b.tokens) / b.rate * float64(time.Second))
-		return resourceExhaustedError(apierror.ReasonRateLimited, wait, "%s makes more than %g calls a second on this node; try again in %s", c.Identity, b.rate, wait.Round(time.Millisecond))
+	b := l.bucketOf(c)
+	now := l.now()
+	if tokens := b.calls.TokensAt(now); tokens < 1 {
+		perSecond := float64(b.calls.Limit())
+		wait := time.Duration((1 - tokens) / perSecond * float64(time.Second))
+		return resourceExhaustedError(apierror.ReasonRateLimited, wait, "%s makes more than %g calls a second on this node; try again in %s", c.Identity, perSecond, wait.Round(time.Millisecond))
 	}
-	b.tokens -= calls
+	b.calls.ReserveN(now, calls)
 	return nil
 }
+
+// now returns the elapsed time in the form that package rate takes. Only differences matter.
+func (l *Limiter) now() time.Time { return time.Unix(0, int64(l.elapsed())) }
 
 // These constants limit the open Plan and Apply requests per principal. Most of these requests are
 // waiting for their turn, and each may hold megabytes. The limit for viewers is lower because they
@@ -142,7 +146,7 @@ func (l *Limiter) AdmitDocumentRequest(ctx context.Context, c auth.Caller, rest 
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	b := l.refilledBucket(c)
+	b := l.bucketOf(c)
 	n := &b.documents
 	if rest {
 		n = &b.restDocuments
@@ -172,7 +176,7 @@ func (l *Limiter) AdmitStream(c auth.Caller) (closed func(), err error) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	b := l.refilledBucket(c)
+	b := l.bucketOf(c)
 	if b.streams >= l.Streams {
 		return nil, resourceExhaustedError(apierror.ReasonTooManyStreams, apierror.DefaultRetryDelay,
 			"%s has %d streams open on this node, and the limit is %d; close one first", c.Identity, b.streams, l.Streams)
@@ -189,47 +193,43 @@ func (l *Limiter) AdmitStream(c auth.Caller) (closed func(), err error) {
 func (l *Limiter) OpenStreamCount(c auth.Caller) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return max(1, l.refilledBucket(c).streams)
+	return max(1, l.bucketOf(c).streams)
 }
 
-// refilledBucket returns the caller's bucket, after creating it or refilling its tokens. l.mu must
-// be held.
-func (l *Limiter) refilledBucket(c auth.Caller) *Bucket {
-	now := l.elapsed()
-	b := l.buckets[c.Principal()]
-	if b == nil {
-		if len(l.buckets) >= maxBuckets {
-			l.evictIdleBuckets(now)
-		}
-		rate := l.People
-		switch c.Role {
-		case auth.Detector:
-			rate = l.Detectors
-		case auth.Customer:
-			rate = l.Customers
-		case auth.Member, auth.Admin, auth.Operator, auth.Viewer, auth.Approver, auth.OperatorApprover, auth.Router:
-		}
-		if c.PerSecond > 0 {
-			rate = float64(c.PerSecond)
-		}
-		b = &Bucket{
-			rate: rate, tokens: 2 * rate, refilledAt: now,
-			lists: semaphore.NewWeighted(maxLists), RestLists: semaphore.NewWeighted(maxLists), unread: semaphore.NewWeighted(l.Unread),
-			LargeRequests: semaphore.NewWeighted(1),
-		}
-		l.buckets[c.Principal()] = b
+// bucketOf returns the caller's bucket, and creates it if necessary. l.mu must be held.
+func (l *Limiter) bucketOf(c auth.Caller) *Bucket {
+	if b := l.buckets[c.Principal()]; b != nil {
 		return b
 	}
-	b.tokens = min(b.tokens+(now-b.refilledAt).Seconds()*b.rate, 2*b.rate)
-	b.refilledAt = now
+	if len(l.buckets) >= maxBuckets {
+		l.evictIdleBuckets(l.now())
+	}
+	perSecond := l.People
+	switch c.Role {
+	case auth.Detector:
+		perSecond = l.Detectors
+	case auth.Customer:
+		perSecond = l.Customers
+	case auth.Member, auth.Admin, auth.Operator, auth.Viewer, auth.Approver, auth.OperatorApprover, auth.Router:
+	}
+	if c.PerSecond > 0 {
+		perSecond = float64(c.PerSecond)
+	}
+	b := &Bucket{
+		calls: rate.NewLimiter(rate.Limit(perSecond), max(1, int(2*perSecond))),
+		lists: semaphore.NewWeighted(maxLists), RestLists: semaphore.NewWeighted(maxLists), unread: semaphore.NewWeighted(l.Unread),
+		LargeRequests: semaphore.NewWeighted(1),
+	}
+	l.buckets[c.Principal()] = b
 	return b
 }
 
 // evictIdleBuckets deletes the buckets that are full and not in use. No state is lost, because a
 // new bucket starts full. l.mu must be held.
-func (l *Limiter) evictIdleBuckets(now time.Duration) {
+func (l *Limiter) evictIdleBuckets(now time.Time) {
 	for p, b := range l.buckets {
-		if b.streams+b.documents+b.restDocuments+b.semaphoreUsers == 0 && b.tokens+(now-b.refilledAt).Seconds()*b.rate >= 2*b.rate {
+		unused := b.streams+b.documents+b.restDocuments+b.semaphoreUsers == 0
+		if unused && b.calls.TokensAt(now) >= float64(b.calls.Burst()) {
 			delete(l.buckets, p)
 		}
 	}

@@ -36,7 +36,7 @@ func (l *Limiter) AcquireSemaphore(ctx context.Context, c auth.Caller, n int64, 
 		return func() {}, nil
 	}
 	l.mu.Lock()
-	b := l.refilledBucket(c)
+	b := l.bucketOf(c)
 	b.semaphoreUsers++
 	l.mu.Unlock()
 	done := func() {
