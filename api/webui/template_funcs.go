@@ -3,12 +3,15 @@ package webui
 import (
 	"fmt"
 	"html/template"
+	"math"
 	"net/netip"
 	"net/url"
+	"reflect"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/dustin/go-humanize"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/internal/display"
@@ -134,14 +137,8 @@ func durationText(d time.Duration) string {
 
 // formatCount formats a whole number with thousands separators, such as "2,400".
 func formatCount(n any) string {
-	text := fmt.Sprint(n)
-	if f, ok := n.(float64); ok {
-		text = strconv.FormatFloat(f, 'f', 0, 64)
-	}
-	for i := len(text) - 3; i > 0; i -= 3 {
-		text = text[:i] + "," + text[i:]
-	}
-	return text
+	v := reflect.ValueOf(n).Convert(reflect.TypeFor[float64]())
+	return humanize.Commaf(math.Round(v.Float()))
 }
 
 func capitalize(s string) string { return display.Capitalize(s) }

@@ -2,10 +2,11 @@ package cli
 
 import (
 	"cmp"
-	"errors"
 	"net"
 	"net/netip"
 	"os"
+
+	systemd "github.com/coreos/go-systemd/v22/daemon"
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/internal/cli/client"
@@ -91,16 +92,8 @@ func serversInConfig(cfg *node.Config) []string {
 // NotifyServiceManager sends state to the service manager as described in sd_notify(3). It does
 // nothing if NOTIFY_SOCKET is not set.
 func (a *App) NotifyServiceManager(state string) error {
-	path := a.Env("NOTIFY_SOCKET")
-	if path == "" {
-		return nil
-	}
-	c, err := net.Dial("unixgram", path)
-	if err != nil {
-		return err
-	}
-	_, err = c.Write([]byte(state))
-	return errors.Join(err, c.Close())
+	_, err := systemd.SdNotify(false, state)
+	return err
 }
 
 // ReadNodeConfig reads a node's config file, and returns any failure as a usage error.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dustin/go-humanize"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/api/client"
@@ -270,14 +271,8 @@ func (p *Printer) printEndedIDs(ids []string) {
 // count.
 const maxShownIDs = 10
 
-// formatThousands formats a non-negative number with commas as thousands separators.
-func formatThousands(n int) string {
-	text := fmt.Sprint(n)
-	for i := len(text) - 3; i > 0; i -= 3 {
-		text = text[:i] + "," + text[i:]
-	}
-	return text
-}
+// formatThousands formats a number with commas as thousands separators.
+func formatThousands(n int) string { return humanize.Comma(int64(n)) }
 
 // warnNodesWithStaleRules warns of each node that may still announce outdated rules, and states
 // until when. The argument verbPhrase describes the node's sessions, as in "may carry the old
