@@ -369,7 +369,7 @@ var layers = []layer{
 
 // helpers lists small packages that import at most bgp/flowspec. Every layer may import them,
 // except that a pure layer may import only the pure ones.
-var helpers = []string{"internal/display", "internal/config/spelling", "internal/lib/atomicfile", "internal/flow/topdst", "internal/flow/missingfields", "internal/lib/format", "internal/line/congestion", "internal/lib/plaintext", "internal/lib/sleep", "internal/lib/skew", "internal/lib/tunnel", "internal/config/userinput", "policy/ident"}
+var helpers = []string{"internal/display", "internal/config/spelling", "internal/config/strict", "internal/lib/atomicfile", "internal/flow/topdst", "internal/flow/missingfields", "internal/lib/format", "internal/line/congestion", "internal/lib/plaintext", "internal/lib/sleep", "internal/lib/skew", "internal/lib/tunnel", "internal/config/userinput", "policy/ident"}
 
 // pureStandard lists the standard library packages that a pure package may import. It excludes I/O,
 // randomness, logging and anything that blocks. Package time is listed for durations, and the

@@ -40,7 +40,7 @@ func (f Files) Load() (tls.Certificate, *x509.CertPool, Identity, string, error)
 	fail := func(err error) (tls.Certificate, *x509.CertPool, Identity, string, error) {
 		return tls.Certificate{}, nil, Identity{}, "", err
 	}
-	cert, err := tls.LoadX509KeyPair(f.Cert, f.Key)
+	cert, err := strict.LoadKeyPair(f.Cert, f.Key)
 	if err != nil {
 		return fail(fmt.Errorf("cannot load certificate %q with key %q: %w", f.Cert, f.Key, err))
 	}

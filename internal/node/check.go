@@ -1,7 +1,6 @@
 package node
 
 import (
-	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -18,6 +17,7 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/webhook"
 	"github.com/tidegate/tidegate/bgp/remote"
+	"github.com/tidegate/tidegate/internal/config/strict"
 )
 
 // Grade is the severity of a Finding.
@@ -74,7 +74,7 @@ func (c *checker) checkDesk() {
 	if d.Cert == "" {
 		return
 	}
-	if _, err := tls.LoadX509KeyPair(d.Cert, d.Key); err != nil {
+	if _, err := strict.LoadKeyPair(d.Cert, d.Key); err != nil {
 		c.addFinding(Bad, "desk.cert", "cannot use %q with desk.key %q: %s", d.Cert, d.Key, err)
 		return
 	}

@@ -98,7 +98,7 @@ func (c GNMI) clientConfig(secrets map[string]string) (gnmi.Config, error) {
 		return out, fmt.Errorf("%w: gNMI can only send printable ASCII, and secret %q has other characters", ErrSecret, c.PasswordSecret)
 	}
 	if c.Cert != "" {
-		cert, err := tls.LoadX509KeyPair(c.Cert, c.Key)
+		cert, err := strict.LoadKeyPair(c.Cert, c.Key)
 		if err != nil {
 			return out, fmt.Errorf("%w: cannot use gnmi.cert %q with its key: %w", ErrTLS, c.Cert, err)
 		}

@@ -134,7 +134,7 @@ func (w *wiring) deskTLS() (*tls.Config, error) {
 		return keys, nil
 	}
 	load := func() ([]tls.Certificate, error) {
-		c, err := tls.LoadX509KeyPair(own.Cert, own.Key)
+		c, err := strict.LoadKeyPair(own.Cert, own.Key)
 		if err != nil {
 			return nil, fmt.Errorf("%w: cannot use desk.cert %q with desk.key %q: %w; write a certificate and its key in PEM, or leave both out", ErrTLS, own.Cert, own.Key, err)
 		}

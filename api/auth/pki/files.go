@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	"github.com/tidegate/tidegate/api/auth"
+	"github.com/tidegate/tidegate/internal/config/strict"
 )
 
 // CAKeyFile is the name of the CA's private key file in the CA directory. The CA's certificate is
@@ -48,7 +49,7 @@ func ReadCA(dir string) (*CA, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the CA's key: %w", err)
 	}
-	return ParseCA(cert, key)
+	return ParseCA(strict.DecodeUnicode(cert), strict.DecodeUnicode(key))
 }
 
 type pendingFile struct {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/api/auth"
+	"github.com/tidegate/tidegate/internal/config/strict"
 )
 
 // Holder describes an identity that needs a certificate, and the directory in which to store it.
@@ -82,7 +83,7 @@ func (ca *CA) shouldKeepCertificate(h Holder) bool {
 	if err != nil {
 		return !errors.Is(err, fs.ErrNotExist)
 	}
-	c, err := parseCert(data)
+	c, err := parseCert(strict.DecodeUnicode(data))
 	if err != nil {
 		return true
 	}

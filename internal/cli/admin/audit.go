@@ -10,8 +10,6 @@ import (
 	"os"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/api"
@@ -19,6 +17,7 @@ import (
 	"github.com/tidegate/tidegate/internal/cli"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
+	"github.com/tidegate/tidegate/internal/config/strict"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -219,7 +218,7 @@ func verifyAuditFiles(args []string) (*audit.Report, error) {
 				return nil, &client.UsageError{Text: fmt.Sprintf("cannot unpack %q: %s", n, err)}
 			}
 		}
-		files = append(files, audit.File{Name: n, Data: transform.NewReader(data, unicode.BOMOverride(transform.Nop))})
+		files = append(files, audit.File{Name: n, Data: strict.NewTextReader(data)})
 	}
 	return audit.Verify(nil, files...)
 }

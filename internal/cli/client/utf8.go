@@ -3,10 +3,9 @@ package client
 import (
 	"unicode/utf8"
 
+	"golang.org/x/text/encoding/charmap"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
-
-	"github.com/tidegate/tidegate/internal/config/strict"
 )
 
 // ToUTF8 converts an argument from a Latin-1 or Windows-1252 terminal to UTF-8, because gRPC
@@ -15,8 +14,8 @@ func ToUTF8(s string) string {
 	if utf8.ValidString(s) {
 		return s
 	}
-	text, _ := strict.DecodeTextLeniently([]byte(s))
-	return string(text)
+	text, _ := charmap.Windows1252.NewDecoder().String(s) // Every byte can be decoded.
+	return text
 }
 
 // convertStringsToUTF8 applies ToUTF8 to the strings of a request, in place. It skips lists of

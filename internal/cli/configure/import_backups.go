@@ -147,9 +147,7 @@ func readRouterBackup(a *cli.App, name string) ([]*routers.Router, []importer.Fi
 		// The wording is fixed, because operators may pass a part of it to --ignore.
 		return nil, nil, fmt.Errorf("%s is longer than %d MiB; save a file for each router", name, routers.MaxSize>>20)
 	}
-	// Convert the text to UTF-8, because descriptions may contain accented letters.
-	text, _ := strict.DecodeTextLeniently(data)
-	return routers.Read(name, string(text))
+	return routers.Read(name, string(strict.DecodeUnicode(data)))
 }
 
 // listBackupFiles returns path if it is a file, or the files below it if it is a directory. It

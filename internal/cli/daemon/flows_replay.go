@@ -10,7 +10,6 @@ import (
 	"os"
 	"runtime/debug"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -23,6 +22,7 @@ import (
 	"github.com/tidegate/tidegate/internal/cli/output"
 	"github.com/tidegate/tidegate/internal/collector/replay"
 	"github.com/tidegate/tidegate/internal/config/manifest"
+	"github.com/tidegate/tidegate/internal/config/strict"
 	"github.com/tidegate/tidegate/internal/flow/clickhouse"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/internal/lib/plaintext"
@@ -244,7 +244,7 @@ func openReplaySources(ctx context.Context, a *cli.App, o *ReplayFlags, paths []
 		if err != nil {
 			return nil, &client.UsageError{Text: "--clickhouse-password-file: " + err.Error()}
 		}
-		o.store.Password = strings.TrimRight(strings.TrimPrefix(string(password), "\ufeff"), "\r\n")
+		o.store.Password = strict.ParseSecret(password)
 	}
 	source, err := replay.ClickHouseSource(ctx, o.store, options.Since, cmp.Or(options.Until, a.Now()))
 	return []replay.Source{source}, err

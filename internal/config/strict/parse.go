@@ -11,53 +11,11 @@ import (
 	"unicode/utf8"
 
 	"go.yaml.in/yaml/v4"
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
 )
 
 // MaxSize is the size limit in octets for a file, or for all files of a directory together. It is
 // ten times the size of the documents for 20,000 customers.
 const MaxSize = 128 << 20
-
-// DecodeUnicode converts UTF-16 text to UTF-8 and removes a leading byte-order mark. It returns other data
-// unchanged.
-func DecodeUnicode(data []byte) []byte {
-	if text, ok := bytes.CutPrefix(data, []byte("\xef\xbb\xbf")); ok {
-		return text
-	}
-	if len(data) > 1 && (data[0] == 0) != (data[1] == 0) {
-		// One zero in the first two bytes indicates UTF-16 without a byte-order mark, because text
-		// never starts with NUL.
-		mark := []byte{0xff, 0xfe}
-		if data[0] == 0 {
-			slices.Reverse(mark)
-		}
-		data = append(mark, data...)
-	}
-	out, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), data)
-	if err != nil {
-		return data
-	}
-	return out
-}
-
-// ParseSecret returns the content of a file that holds a secret, converted by DecodeUnicode and without the
-// trailing line breaks that editors add.
-//
-// A secret may consist of random octets, so ParseSecret skips the conversion if the result is not plain
-// text. Without a byte-order mark, it also skips it if the result has characters beyond Latin-1.
-func ParseSecret(data []byte) string {
-	text, most := string(DecodeUnicode(data)), rune(0xff)
-	for _, mark := range []string{"\xef\xbb\xbf", "\xff\xfe", "\xfe\xff"} {
-		if bytes.HasPrefix(data, []byte(mark)) {
-			most = utf8.MaxRune
-		}
-	}
-	if strings.ContainsFunc(text, func(c rune) bool { return c == utf8.RuneError || c > most || isControl(c) }) {
-		text = string(data)
-	}
-	return strings.TrimRight(text, "\r\n")
-}
 
 // isControl reports whether c is a control character other than tab, CR, LF and NEL (U+0085).
 func isControl(c rune) bool {
@@ -73,7 +31,7 @@ func (r *Reader) Documents(data []byte) []*yaml.Node {
 		r.AddProblem(nil, "", "the file has %d bytes, but the limit is %d MiB; split it", len(data), MaxSize>>20)
 		return nil
 	}
-	data = removeInnerBOMs(DecodeUnicode(data))
+	data = DecodeUnicode(data)
 	for i := 0; i < len(data); {
 		c, size := utf8.DecodeRune(data[i:])
 		switch {

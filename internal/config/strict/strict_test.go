@@ -69,8 +69,8 @@ func TestParseSecretStripsEncodingAndLineBreaks(t *testing.T) {
 	// The byte-order marks are EF BB BF for UTF-8, and FF FE or FE FF for UTF-16.
 	for in, want := range map[string]string{
 		"key\n": "key", "key\r\n": "key", " key ": " key ", "\xef\xbb\xbfkey\r\n": "key", "\xff\xfek\x00e\x00y\x00\n\x00": "key", "\xfe\xff\x00k\x00e\x00y": "key",
-		"k\x00e\x00y\x00": "key", "k\xfcy": "k\xfcy", "\x00\x8f\x13\x07": "\x00\x8f\x13\x07", "\x00\x61\x4e\x2d\x81\x33\n": "\x00\x61\x4e\x2d\x81\x33",
-		"\xef\xbb\xbf\x01\xff": "\xef\xbb\xbf\x01\xff", "\xff\xfe\x2d\x4e": "中", "€": "€",
+		"k\xfcy": "k\xfcy", "\x00\x8f\x13\x07": "\x00\x8f\x13\x07", "\x00\x61\x4e\x2d\x81\x33\n": "\x00\x61\x4e\x2d\x81\x33",
+		"\xff\xfe\x2d\x4e": "中", "€": "€",
 	} {
 		if got := strict.ParseSecret([]byte(in)); got != want {
 			t.Errorf("ParseSecret(%q) = %q, want %q", in, got, want)

@@ -2,35 +2,45 @@ package strict
 
 import (
 	"bytes"
-	"unicode/utf8"
+	"crypto/tls"
+	"io"
+	"os"
+	"strings"
 
-	"golang.org/x/text/encoding/charmap"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
-// DecodeTextLeniently is like DecodeUnicode, for files that third-party programs wrote. It decodes bytes that are not
-// valid UTF-8 as Windows-1252, and reports whether there were any. It keeps valid UTF-8 sequences,
-// because some files mix both encodings.
-func DecodeTextLeniently(data []byte) (text []byte, assumed bool) {
-	data = removeInnerBOMs(DecodeUnicode(data))
-	if utf8.Valid(data) {
-		return data, false
-	}
-	out := make([]byte, 0, len(data)+len(data)/8)
-	for len(data) > 0 {
-		c, size := utf8.DecodeRune(data)
-		if c == utf8.RuneError && size == 1 {
-			c = charmap.Windows1252.DecodeByte(data[0])
-		}
-		out, data = utf8.AppendRune(out, c), data[size:]
-	}
-	return out, true
+// NewTextReader returns a reader that removes a byte-order mark from r, and converts the rest from
+// UTF-16 to UTF-8 if the mark says so. Other input passes unchanged, whether or not it is valid
+// UTF-8. Every file that a user has written or saved is read through this function.
+func NewTextReader(r io.Reader) io.Reader {
+	return transform.NewReader(r, unicode.BOMOverride(transform.Nop))
 }
 
-// removeInnerBOMs removes byte-order marks that follow a line break, which occur in concatenated
-// files.
-func removeInnerBOMs(text []byte) []byte {
-	if !bytes.Contains(text, []byte("\ufeff")) {
-		return text
+// DecodeUnicode is like NewTextReader, for a whole file. The file may be a concatenation of UTF-8
+// files, each with its own mark.
+func DecodeUnicode(data []byte) []byte {
+	text := bytes.NewBuffer(make([]byte, 0, len(data)+bytes.MinRead))
+	_, _ = text.ReadFrom(NewTextReader(bytes.NewReader(data))) // Neither reader can fail.
+	return bytes.ReplaceAll(text.Bytes(), []byte("\n\ufeff"), []byte("\n"))
+}
+
+// ParseSecret returns the content of a file that holds a secret, without the trailing line breaks
+// that editors add.
+func ParseSecret(data []byte) string {
+	return strings.TrimRight(string(DecodeUnicode(data)), "\r\n")
+}
+
+// LoadKeyPair is like tls.LoadX509KeyPair, but reads the files with DecodeUnicode.
+func LoadKeyPair(certFile, keyFile string) (tls.Certificate, error) {
+	cert, err := os.ReadFile(certFile)
+	if err != nil {
+		return tls.Certificate{}, err
 	}
-	return bytes.ReplaceAll(text, []byte("\n\ufeff"), []byte("\n"))
+	key, err := os.ReadFile(keyFile)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	return tls.X509KeyPair(DecodeUnicode(cert), DecodeUnicode(key))
 }

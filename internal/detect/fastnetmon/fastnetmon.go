@@ -12,10 +12,11 @@
 package fastnetmon
 
 import (
-	"bytes"
 	"fmt"
 	"net/netip"
 	"strconv"
+
+	"github.com/tidegate/tidegate/internal/config/strict"
 )
 
 // outgoing is FastNetMon's direction for traffic that the victim sends. The remaining directions
@@ -47,7 +48,7 @@ type Call struct {
 //   - the JSON of FastNetMon Advanced, in which case the arguments are ignored;
 //   - the arguments ban|unban VICTIM of FastNetMon Advanced, without usable JSON.
 func Parse(args []string, text []byte) (Call, AttackDetails, error) {
-	text = bytes.TrimPrefix(text, []byte("\ufeff"))
+	text = strict.DecodeUnicode(text)
 	if isAdvancedPayload(text) {
 		c, r, err := parseAdvancedPayload(text)
 		if err == nil || len(args) == 0 {

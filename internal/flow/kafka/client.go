@@ -27,6 +27,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
+	"github.com/tidegate/tidegate/internal/config/strict"
 	"github.com/tidegate/tidegate/internal/lib/plaintext"
 )
 
@@ -143,7 +144,7 @@ func (c *Config) tlsConfig() (*tls.Config, error) {
 			return nil, fmt.Errorf("cannot read the CA: %w", err)
 		}
 		config.RootCAs = x509.NewCertPool()
-		if !config.RootCAs.AppendCertsFromPEM(pem) {
+		if !config.RootCAs.AppendCertsFromPEM(strict.DecodeUnicode(pem)) {
 			return nil, fmt.Errorf("%q contains no PEM certificate", c.CAFile)
 		}
 	}
@@ -151,7 +152,7 @@ func (c *Config) tlsConfig() (*tls.Config, error) {
 		return config, nil
 	}
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-		pair, err := tls.LoadX509KeyPair(c.CertFile, c.KeyFile)
+		pair, err := strict.LoadKeyPair(c.CertFile, c.KeyFile)
 		if err != nil {
 			return nil, fmt.Errorf("cannot read the client certificate and its key: %w", err)
 		}
@@ -192,7 +193,7 @@ func (c *Config) readPassword() (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("cannot read the password: %w", err)
 	}
-	password := strings.TrimRight(strings.TrimPrefix(string(data), "\ufeff"), "\r\n")
+	password := strict.ParseSecret(data)
 	if password == "" {
 		return "", fmt.Errorf("the password file %q is empty", c.PasswordFile)
 	}

@@ -15,10 +15,9 @@ import (
 	"strings"
 
 	"github.com/gaissmai/bart"
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
 
 	"github.com/tidegate/tidegate/internal/config/spelling"
+	"github.com/tidegate/tidegate/internal/config/strict"
 	"github.com/tidegate/tidegate/internal/importer"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -139,8 +138,7 @@ func readVRPs(file io.Reader, f func(p netip.Prefix, maxLength int, asn uint32) 
 		}
 	}
 	whole := &io.LimitedReader{R: file, N: maxSize + 1}
-	// The file may have been saved on Windows, with a byte order mark.
-	value := &io.LimitedReader{R: transform.NewReader(whole, unicode.BOMOverride(transform.Nop))}
+	value := &io.LimitedReader{R: strict.NewTextReader(whole)}
 	err := decodeVRPs(value, f)
 	switch {
 	case whole.N <= 0:

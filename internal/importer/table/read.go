@@ -8,6 +8,7 @@ import (
 	"io"
 	"math"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/tidegate/tidegate/internal/config/strict"
 )
@@ -42,24 +43,29 @@ func cellAt(row []cell, i int) cell {
 	return row[i]
 }
 
-// readSheets parses data as an .xlsx workbook or as delimited text, depending on its content. The
-// result legacy is true if the text is not Unicode and was assumed to be Windows-1252.
-func readSheets(data []byte, o Options) (sheets []sheet, legacy bool, err error) {
+// readSheets parses data as an .xlsx workbook or as delimited text, depending on its content.
+func readSheets(data []byte, o Options) ([]sheet, error) {
 	switch {
 	case bytes.HasPrefix(data, []byte("PK\x03\x04")):
-		sheets, err = readXLSX(data, o.Sheets)
-		return sheets, false, err
+		return readXLSX(data, o.Sheets)
 	case bytes.HasPrefix(data, []byte("\xd0\xcf\x11\xe0")):
-		return nil, false, errors.New("the file is an Excel 97-2003 or password-protected workbook; save it as .xlsx without a password, or as CSV UTF-8")
+		return nil, errors.New("the file is an Excel 97-2003 or password-protected workbook; save it as .xlsx without a password, or as CSV UTF-8")
 	}
-	data, legacy = strict.DecodeTextLeniently(data)
-	if bytes.IndexByte(data, 0) >= 0 {
-		return nil, false, errors.New("the file is not a text file; save the table as .xlsx, or as CSV UTF-8")
+	text := string(strict.DecodeUnicode(data))
+	if strings.Contains(text, "\x00") {
+		return nil, errors.New("the file is not a text file; save the table as .xlsx, or as CSV UTF-8")
 	}
-	text := strings.ReplaceAll(string(data), "\r\n", "\n")
+	text = strings.ReplaceAll(text, "\r\n", "\n")
 	text = strings.ReplaceAll(text, "\r", "\n") // Excel for Mac ends lines with a carriage return.
+	number := 0
+	for line := range strings.Lines(text) {
+		number++
+		if !utf8.ValidString(line) {
+			return nil, fmt.Errorf("line %d is not UTF-8 text (it may be Windows-1252); save the table as .xlsx, or as CSV UTF-8", number)
+		}
+	}
 	rows, err := readDelimited(text, o.Columns)
-	return []sheet{{rows: rows}}, legacy, err
+	return []sheet{{rows: rows}}, err
 }
 
 // readDelimited splits text into cells. It picks the separator that yields the most recognised

@@ -56,7 +56,7 @@ func (o Options) columnsOf(sheet string) map[string]Field {
 // Read parses a spreadsheet file and returns a Collection for the named source. It recognises
 // columns by their common titles.
 func Read(source string, data []byte, o Options) (*importer.Collection, error) {
-	sheets, legacy, err := readSheets(data, o)
+	sheets, err := readSheets(data, o)
 	if err != nil {
 		return nil, err
 	}
@@ -103,9 +103,6 @@ func Read(source string, data []byte, o Options) (*importer.Collection, error) {
 		if !found[normalizeName(name)] && !found[name] {
 			r.Errorf("", "there is no column %q for %s; use its title as it appears in the table, or its letter", name, f)
 		}
-	}
-	if legacy {
-		r.Warnf("", "the file is not UTF-8 and was read as Windows-1252: check letters with accents")
 	}
 	for _, s := range hidden {
 		r.reportUnreadSheet(s, "it is hidden", "to read it, add --sheet "+shellWord(s.name+"=read"))

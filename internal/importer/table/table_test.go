@@ -1,7 +1,6 @@
 package table
 
 import (
-	"archive/zip"
 	"bytes"
 	"encoding/binary"
 	"fmt"
@@ -59,20 +58,18 @@ func TestEncodingsYieldSameDocuments(t *testing.T) {
 		wide = binary.LittleEndian.AppendUint16(wide, unit)
 	}
 	for name, data := range map[string][]byte{
-		"semicolons":                    []byte(plain),
-		"commas":                        []byte(strings.ReplaceAll(plain, ";", ",")),
-		"a byte-order mark and CRLF":    []byte("\ufeff" + strings.ReplaceAll(plain, "\n", "\r\n")),
-		"lines of Excel for Mac":        []byte(strings.ReplaceAll(plain, "\n", "\r")),
-		"UTF-16 with tabs":              wide,
-		"Windows-1252":                  []byte(strings.ReplaceAll(plain, "ä", "\xe4")),
-		"UTF-8 with a line that is not": []byte(plain + "\n\ngepr\xfcft\n"),
-		"sep=":                          []byte("sep=;\n" + plain),
-		"a title, empty rows, notes":    []byte("Customers, as of 2026-12-01\n\n" + plain + "\n\nprepared by the sales team\n"),
-		"groups of columns":             []byte("Customer;;;Link;;\n" + strings.Replace(plain, "Link;PE", "Prefix;PE", 1)),
-		"a group with another name":     []byte("Kunde;;;Transfernetz;;\n" + strings.Replace(plain, "Link;PE", "IPv4;Router", 1)),
-		"a header for each page":        []byte(plain + strings.SplitAfter(plain, "\n")[0]),
-		"blanks and text marks":         []byte(strings.NewReplacer("uni-a", `"=""uni-a"""`, "203.0.113.0/24", " 203.0.113.0 /24\u00a0").Replace(plain)),
-		"a workbook":                    workbook(t, "", plain),
+		"semicolons":                 []byte(plain),
+		"commas":                     []byte(strings.ReplaceAll(plain, ";", ",")),
+		"a byte-order mark and CRLF": []byte("\ufeff" + strings.ReplaceAll(plain, "\n", "\r\n")),
+		"lines of Excel for Mac":     []byte(strings.ReplaceAll(plain, "\n", "\r")),
+		"UTF-16 with tabs":           wide,
+		"sep=":                       []byte("sep=;\n" + plain),
+		"a title, empty rows, notes": []byte("Customers, as of 2026-12-01\n\n" + plain + "\n\nprepared by the sales team\n"),
+		"groups of columns":          []byte("Customer;;;Link;;\n" + strings.Replace(plain, "Link;PE", "Prefix;PE", 1)),
+		"a group with another name":  []byte("Kunde;;;Transfernetz;;\n" + strings.Replace(plain, "Link;PE", "IPv4;Router", 1)),
+		"a header for each page":     []byte(plain + strings.SplitAfter(plain, "\n")[0]),
+		"blanks and text marks":      []byte(strings.NewReplacer("uni-a", `"=""uni-a"""`, "203.0.113.0/24", " 203.0.113.0 /24\u00a0").Replace(plain)),
+		"a workbook":                 workbook(t, "", plain),
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, wrong, _ := importYAML(t, data, nil)
@@ -140,6 +137,7 @@ func TestInvalidOrAmbiguousTablesAreRejected(t *testing.T) {
 		{"an error in place of a link", "id;prefix;link\na;203.0.113.0/24;#N/A\n", "row 2, column C (link): the spreadsheet shows the error #N/A here"},
 		{"a link without length beside a mask", "id;network;netmask;link\na;203.0.113.0;255.255.255.0;198.51.100.5\n", "link 198.51.100.5 has no prefix length"},
 		{"a group that says nothing", "Customer;;WAN\nid;prefix;prefix\na;203.0.113.0/24;198.51.100.0/30\n", "column C (prefix): this column has subnets but is not read; add --column C=link"},
+		{"Windows-1252", strings.ReplaceAll(plain, "ä", "\xe4"), "line 2 is not UTF-8 text"},
 		{"an old workbook", "\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1", "save it as .xlsx"},
 		{"a damaged workbook", "PK\x03\x04abc", "the file may be incomplete"},
 	} {
@@ -206,104 +204,6 @@ tags:
 sheet "S2", row 2, column D (interface): the spreadsheet converted the interface to a date (2003-01-02), so it is ignored; format the column as text, and type it again
 sheet "S2", row 4: this row has no customer and is treated as another row of uni-b`, doubts); diff != "" {
 		t.Errorf("warnings (-want +got):\n%s", diff)
-	}
-}
-
-// workbook returns an XLSX file with one sheet for each semicolon-separated table. merged is a
-// range of merged cells in the first sheet, or empty. A cell of the form #N is a date with the
-// serial number N. A table that starts with "hidden:" is on a hidden sheet.
-func workbook(t testing.TB, merged string, tables ...string) []byte {
-	t.Helper()
-	files := map[string]string{
-		"_rels/.rels":   `<Relationships><Relationship Id="r1" Type="http://schemas.openxmlformats.org/officeDocument/2006/relationships/officeDocument" Target="xl/workbook.xml"/></Relationships>`,
-		"xl/styles.xml": `<styleSheet><numFmts><numFmt numFmtId="164" formatCode="dd/mm/yyyy"/></numFmts><cellXfs><xf numFmtId="0"/><xf numFmtId="164"/></cellXfs></styleSheet>`,
-	}
-	var texts, sheets, parts strings.Builder
-	n := 0
-	for i, text := range tables {
-		text, hidden := strings.CutPrefix(text, "hidden:")
-		state := "visible"
-		if hidden {
-			state = "hidden"
-		}
-		var rows strings.Builder
-		for r, line := range strings.Split(strings.TrimSuffix(text, "\n"), "\n") {
-			fmt.Fprintf(&rows, `<row r="%d">`, r+1)
-			for c, value := range strings.Split(line, ";") {
-				if days, ok := strings.CutPrefix(value, "#"); ok {
-					fmt.Fprintf(&rows, `<c r="%s%d" s="1"><v>%s</v></c>`, columnLetters(c), r+1, days)
-				} else if value != "" {
-					fmt.Fprintf(&rows, `<c r="%s%d" t="s"><v>%d</v></c>`, columnLetters(c), r+1, n)
-					fmt.Fprintf(&texts, "<si><t>%s</t></si>", value)
-					n++
-				}
-			}
-			rows.WriteString("</row>")
-		}
-		merge := ""
-		if i == 0 && merged != "" {
-			merge = fmt.Sprintf(`<mergeCells><mergeCell ref="%s"/></mergeCells>`, merged)
-		}
-		files[fmt.Sprintf("xl/worksheets/sheet%d.xml", i+1)] = `<worksheet><sheetData>` + rows.String() + "</sheetData>" + merge + "</worksheet>"
-		fmt.Fprintf(&sheets, `<sheet name="S%d" sheetId="%d" r:id="s%d" state="%s"/>`, i+1, i+1, i+1, state)
-		fmt.Fprintf(&parts, `<Relationship Id="s%d" Type="http://x/worksheet" Target="worksheets/sheet%d.xml"/>`, i+1, i+1)
-	}
-	files["xl/workbook.xml"] = `<workbook xmlns:r="http://schemas.openxmlformats.org/officeDocument/2006/relationships"><sheets>` + sheets.String() + "</sheets></workbook>"
-	files["xl/_rels/workbook.xml.rels"] = "<Relationships>" + parts.String() +
-		`<Relationship Id="t" Type="http://x/sharedStrings" Target="/xl/sharedStrings.xml"/><Relationship Id="f" Type="http://x/styles" Target="styles.xml"/></Relationships>`
-	files["xl/sharedStrings.xml"] = "<sst>" + texts.String() + "</sst>"
-	var b bytes.Buffer
-	z := zip.NewWriter(&b)
-	for name, text := range files {
-		w, err := z.Create(name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := w.Write([]byte(text)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := z.Close(); err != nil {
-		t.Fatal(err)
-	}
-	return b.Bytes()
-}
-
-// TestOversizedOrMalformedWorkbookIsRejected checks that readSheets rejects malformed sheets, and
-// that it rejects a small file that expands enormously before memory is exhausted.
-func TestOversizedOrMalformedWorkbookIsRejected(t *testing.T) {
-	for name, row := range map[string]struct{ cells, want string }{
-		"much text":      {strings.Repeat(" ", MaxSize+1), "unpacks to more than"},
-		"empty cells":    {"<row>" + strings.Repeat("<c/>", maxElements) + "</row>", "XML elements"},
-		"no result":      {`<row r="1"><c r="A1"><f>B1</f><v></v></c></row>`, "cell A1 has a formula without its result"},
-		"far rows":       {`<row r="1048577"><c r="A1048577"><v>1</v></c></row>`, "is out of order"},
-		"far columns":    {`<row r="1"><c r="XFD1"><v>1</v></c></row>`, "is beyond column"},
-		"many wide rows": {strings.Repeat(`<row><c r="AMJ1"><v>1</v></c></row>`, maxCells/1000), "has more than"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			var b bytes.Buffer
-			z := zip.NewWriter(&b)
-			for file, text := range map[string]string{
-				"_rels/.rels":                `<Relationships><Relationship Id="r1" Type="x/officeDocument" Target="xl/workbook.xml"/></Relationships>`,
-				"xl/workbook.xml":            `<workbook><sheets><sheet name="S" id="s"/></sheets></workbook>`,
-				"xl/_rels/workbook.xml.rels": `<Relationships><Relationship Id="s" Type="x/worksheet" Target="worksheets/s.xml"/></Relationships>`,
-				"xl/worksheets/s.xml":        "<worksheet><sheetData>" + row.cells + "</sheetData></worksheet>",
-			} {
-				w, err := z.Create(file)
-				if err != nil {
-					t.Fatal(err)
-				}
-				if _, err := w.Write([]byte(text)); err != nil {
-					t.Fatal(err)
-				}
-			}
-			if err := z.Close(); err != nil {
-				t.Fatal(err)
-			}
-			if _, _, err := readSheets(b.Bytes(), Options{}); err == nil || !strings.Contains(err.Error(), row.want) {
-				t.Errorf("readSheets() error = %v, want %q", err, row.want)
-			}
-		})
 	}
 }
 

@@ -18,6 +18,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidegate/tidegate/internal/config/strict"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/report"
 	"github.com/tidegate/tidegate/policy"
@@ -195,7 +196,7 @@ func addTemplates[M any](all map[string]*template.Template, files fs.FS, dir str
 		if err != nil {
 			return fmt.Errorf("cannot read template %q: %w", path, err)
 		}
-		text := strings.ReplaceAll(strings.TrimPrefix(string(data), "\ufeff"), "\r\n", "\n")
+		text := strings.ReplaceAll(string(strict.DecodeUnicode(data)), "\r\n", "\n")
 		one, err := template.New(name).Funcs(template.FuncMap{"list": func(l []string) string { return strings.Join(l, ", ") }}).Parse(text)
 		if err != nil {
 			return fmt.Errorf("cannot use template %q: %w", path, err)
