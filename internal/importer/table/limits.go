@@ -17,6 +17,9 @@ const (
 	maxCell     = 64 << 10  // bytes
 	maxRecord   = 1 << 20   // bytes of a CSV row or an XML tag
 	maxElements = 2_000_000 // XML elements per workbook
+	// maxIrregular limits the merged ranges and unnumbered rows of a sheet, for which excelize needs
+	// quadratic time.
+	maxIrregular = 20_000
 )
 
 func limitError(limit int, unit string) error {
