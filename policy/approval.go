@@ -92,8 +92,16 @@ func (s *State) PassedSince(before *State) (ms []*record.Mitigation, orders []*r
 // PutOrder adds or replaces a PendingRequest.
 type PutOrder struct{ Order record.PendingRequest }
 
-func (*PutOrder) isChange() {}
-func (*PutOrder) isRecord() {}
+func (c *PutOrder) applyTo(s *State, _ Entry) error {
+	o := c.Order
+	o.Changed = s.index
+	return s.putRequest(&o)
+}
+
+func (c *PutOrder) restoreTo(b *restorer) error {
+	o := c.Order
+	return b.s.putRequest(&o)
+}
 
 func (c *PutOrder) auditObject() string { return fmt.Sprintf("Approval/A%d", c.Order.ID) }
 

@@ -10,15 +10,10 @@ import (
 // Change is one modification of the State that is recorded in the raft log. Changes record the
 // results of decisions, never their inputs, so that newer code replays an old log to the same
 // State.
-//
-// The implementations are *PutDocument, *DeleteDocument, *PutMitigation, *EndMitigation,
-// *PutAttack, *PutResult, *PutOrder, *PutLease, *PutFreeze, *EndFreeze, *PutQuarantine,
-// *EndQuarantine, *BeginAudit, *PutToken, *RevokeToken, *PutLevel, *PutMember, *RemoveMember,
-// *MoveLeader, *PutQuarantinedRule, *EndQuarantinedRule, *NoteDifferences, *RevokeSignIns,
-// *RevokeCertificate, *PutScrubberStatus, *PutException, *PutMailedAlert, *PutQualification,
-// *PutQualificationRun, *PutDetectionMode, *PutLegacyConfidence, *NoteMailed, *NoteLinkDay,
-// *PutLinks, *PutLinkPlan, *PutLinkBlock and *PutLetter.
-type Change interface{ isChange() }
+type Change interface {
+	// applyTo applies the change to s in place, as part of the log entry e.
+	applyTo(s *State, e Entry) error
+}
 
 // PutDocument adds or replaces a document.
 type PutDocument struct{ Document inventory.Document }
@@ -62,11 +57,3 @@ type PutResult struct{ Result Result }
 
 // PutLease records that a leader with a quorum was alive at the entry's time.
 type PutLease struct{}
-
-func (*PutDocument) isChange()    {}
-func (*DeleteDocument) isChange() {}
-func (*PutMitigation) isChange()  {}
-func (*EndMitigation) isChange()  {}
-func (*PutAttack) isChange()      {}
-func (*PutResult) isChange()      {}
-func (*PutLease) isChange()       {}

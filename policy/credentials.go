@@ -19,8 +19,15 @@ type RevokeCertificate struct {
 	At       time.Time        `level:"4"`
 }
 
-func (*RevokeCertificate) isChange() {}
-func (*RevokeCertificate) isRecord() {}
+func (c *RevokeCertificate) applyTo(s *State, _ Entry) error {
+	if c.Identity == "" || c.Serial == "" {
+		return fmt.Errorf("cannot revoke a certificate without identity and serial number: %w", ErrBadChange)
+	}
+	s.revokedCertificates.Set(certificateKey(c.Identity, c.Serial), c)
+	return nil
+}
+
+func (c *RevokeCertificate) restoreTo(b *restorer) error { return c.applyTo(b.s, Entry{}) }
 
 func (c *RevokeCertificate) auditObject() string {
 	return "Certificate/" + string(c.Identity) + "/" + c.Serial
@@ -44,14 +51,6 @@ func (s *State) RevokedCertificates() iter.Seq[*RevokeCertificate] {
 // RevokedCertificateCount returns the length of the revocation list, which only grows.
 func (s *State) RevokedCertificateCount() int { return s.revokedCertificates.N }
 
-func (s *State) revokeCertificate(c *RevokeCertificate) error {
-	if c == nil || c.Identity == "" || c.Serial == "" {
-		return fmt.Errorf("cannot revoke a certificate without identity and serial number: %w", ErrBadChange)
-	}
-	s.revokedCertificates.Set(certificateKey(c.Identity, c.Serial), c)
-	return nil
-}
-
 // RevokeSignIns ends all earlier sign-ins of the user with the given name, in any role. State.Apply
 // sets Index and At.
 type RevokeSignIns struct {
@@ -61,8 +60,25 @@ type RevokeSignIns struct {
 	At    time.Time    `level:"3"`
 }
 
-func (*RevokeSignIns) isChange()             {}
-func (*RevokeSignIns) isRecord()             {}
+// applyTo stores a revocation, and removes those that are too old to affect any remaining
+// sign-in.
+func (c *RevokeSignIns) applyTo(s *State, _ Entry) error {
+	var old []string
+	for r := range s.signInRevocations.Values() {
+		if s.at.Sub(r.At) > record.SignInMemory {
+			old = append(old, r.Name)
+		}
+	}
+	for _, name := range old {
+		s.signInRevocations.Remove([]byte(name))
+	}
+	return s.putRevokedSignIns(&RevokeSignIns{Name: c.Name, Index: s.index, At: s.at})
+}
+
+func (c *RevokeSignIns) restoreTo(b *restorer) error {
+	return b.s.putRevokedSignIns(c)
+}
+
 func (c *RevokeSignIns) auditObject() string { return "SignIns/" + c.Name }
 
 // SignInsRevoked returns the log index at which the sign-ins of p were last revoked, or 0 if no
@@ -102,33 +118,33 @@ func (s *State) putRevokedSignIns(r *RevokeSignIns) error {
 	return nil
 }
 
-// revokeSignIns stores a revocation, and removes those that are too old to affect any remaining
-// sign-in.
-func (s *State) revokeSignIns(c *RevokeSignIns) error {
-	if c == nil {
-		return fmt.Errorf("cannot revoke sign-ins: %w", ErrBadChange)
-	}
-	var old []string
-	for r := range s.signInRevocations.Values() {
-		if s.at.Sub(r.At) > record.SignInMemory {
-			old = append(old, r.Name)
-		}
-	}
-	for _, name := range old {
-		s.signInRevocations.Remove([]byte(name))
-	}
-	return s.putRevokedSignIns(&RevokeSignIns{Name: c.Name, Index: s.index, At: s.at})
-}
-
 // PutToken adds a token. State.Apply sets Created and By.
 type PutToken struct{ Token record.Token }
 
 // RevokeToken revokes a token. It has no effect if the token is unknown.
 type RevokeToken struct{ Name string }
 
-func (*PutToken) isChange()             {}
-func (*PutToken) isRecord()             {}
-func (*RevokeToken) isChange()          {}
+func (c *PutToken) applyTo(s *State, e Entry) error {
+	t := c.Token
+	t.Created, t.By = s.at, e.By
+	return s.putToken(&t)
+}
+
+func (c *PutToken) restoreTo(b *restorer) error {
+	t := c.Token
+	return b.s.putToken(&t)
+}
+
+func (c *RevokeToken) applyTo(s *State, e Entry) error {
+	old, ok := s.tokens.Get([]byte(c.Name))
+	if !ok || !old.Revoked.IsZero() {
+		return nil
+	}
+	t := *old
+	t.Revoked, t.RevokedBy = s.at, e.By
+	return s.putToken(&t)
+}
+
 func (c *PutToken) auditObject() string { return "Token/" + c.Token.Name }
 
 func (c *RevokeToken) auditObject() string { return "Token/" + c.Name }
@@ -170,32 +186,6 @@ func (s *State) putToken(t *record.Token) error {
 	s.tokens.Set([]byte(t.Name), t)
 	s.tokensByEnd.Set(tokenEndKey(t), t)
 	return nil
-}
-
-// applyTokenChange applies a PutToken or a RevokeToken. It returns ErrUnknownChange for other
-// changes.
-func (s *State) applyTokenChange(c Change, e Entry) error {
-	switch c := c.(type) {
-	case *PutToken:
-		if c == nil {
-			return fmt.Errorf("cannot store token: %w", ErrBadChange)
-		}
-		t := c.Token
-		t.Created, t.By = s.at, e.By
-		return s.putToken(&t)
-	case *RevokeToken:
-		if c == nil {
-			return fmt.Errorf("cannot revoke token: %w", ErrBadChange)
-		}
-		old, ok := s.tokens.Get([]byte(c.Name))
-		if !ok || !old.Revoked.IsZero() {
-			return nil
-		}
-		t := *old
-		t.Revoked, t.RevokedBy = s.at, e.By
-		return s.putToken(&t)
-	}
-	return fmt.Errorf("cannot apply change of type %T: %w", c, ErrUnknownChange)
 }
 
 func (s *State) pruneTokens() {

@@ -2,7 +2,6 @@ package policy
 
 import (
 	"cmp"
-	"fmt"
 	"iter"
 
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -20,8 +19,16 @@ type PutDetectionMode struct {
 	Mode inventory.DetectionMode `level:"6"` // empty removes the stored mode
 }
 
-func (*PutDetectionMode) isChange() {}
-func (*PutDetectionMode) isRecord() {}
+func (c *PutDetectionMode) applyTo(s *State, _ Entry) error {
+	if c.Mode == "" {
+		s.modes.Remove(documentKey(c.For))
+	} else {
+		s.modes.Set(documentKey(c.For), c)
+	}
+	return nil
+}
+
+func (c *PutDetectionMode) restoreTo(b *restorer) error { return c.applyTo(b.s, Entry{}) }
 
 func (c *PutDetectionMode) auditObject() string {
 	if c.For == (inventory.DocumentRef{}) {
@@ -31,18 +38,6 @@ func (c *PutDetectionMode) auditObject() string {
 }
 
 func documentKey(ref inventory.DocumentRef) []byte { return []byte(string(ref.Kind) + "/" + ref.Name) }
-
-func (s *State) putDetectionMode(c *PutDetectionMode) error {
-	switch {
-	case c == nil:
-		return fmt.Errorf("cannot store a detection mode: %w", ErrBadChange)
-	case c.Mode == "":
-		s.modes.Remove(documentKey(c.For))
-	default:
-		s.modes.Set(documentKey(c.For), c)
-	}
-	return nil
-}
 
 // StoredModes returns all modes that were set by command.
 func (s *State) StoredModes() iter.Seq[*PutDetectionMode] { return s.modes.Values() }
@@ -184,18 +179,4 @@ func (s *State) EndsOverride(c *inventory.Customer, d inventory.Document) bool {
 	forAll := s.StoredMode(inventory.DocumentRef{})
 	overridden := forAll != "" && s.StoredMode(c.Ref()) == forAll
 	return overridden && network == inventory.DetectionObserve && c.Detection.Mode == network
-}
-
-func (s *State) yieldDetectionRecords(yield func(Record) bool) bool {
-	for mode := range s.modes.Values() {
-		if !yield(mode) {
-			return false
-		}
-	}
-	for mark := range s.legacyConfidence.Values() {
-		if !yield(mark) {
-			return false
-		}
-	}
-	return true
 }

@@ -14,8 +14,20 @@ type PutException struct {
 	Exception record.Exception `level:"5"`
 }
 
-func (*PutException) isChange() {}
-func (*PutException) isRecord() {}
+func (c *PutException) applyTo(s *State, _ Entry) error {
+	if c.Exception.Withdrawal.Mitigation == 0 && c.Exception.Number == 0 {
+		return fmt.Errorf("cannot store an exception without an ID: %w", ErrBadChange)
+	}
+	key := c.Exception.Key()
+	if c.Exception.Until.IsZero() {
+		s.exceptions.Remove(key)
+	} else {
+		s.exceptions.Set(key, c)
+	}
+	return nil
+}
+
+func (c *PutException) restoreTo(b *restorer) error { return c.applyTo(b.s, Entry{}) }
 
 func (c *PutException) auditObject() string {
 	return "Exception/" + c.Exception.ID()
@@ -38,17 +50,4 @@ func (s *State) Exceptions(at time.Time) iter.Seq[*record.Exception] {
 func (s *State) HasException(id record.MitigationID) bool {
 	c, ok := s.exceptions.Get(table.NumberKey(uint64(id)))
 	return ok && c.Exception.Until.After(s.at)
-}
-
-func (s *State) putException(c *PutException) error {
-	if c == nil || (c.Exception.Withdrawal.Mitigation == 0 && c.Exception.Number == 0) {
-		return fmt.Errorf("cannot store an exception without an ID: %w", ErrBadChange)
-	}
-	key := c.Exception.Key()
-	if c.Exception.Until.IsZero() {
-		s.exceptions.Remove(key)
-	} else {
-		s.exceptions.Set(key, c)
-	}
-	return nil
 }

@@ -13,18 +13,17 @@ type PutLegacyConfidence struct {
 	Document inventory.DocumentRef `level:"6"`
 }
 
-func (*PutLegacyConfidence) isChange() {}
-func (*PutLegacyConfidence) isRecord() {}
-
-func (c *PutLegacyConfidence) auditObject() string { return c.Document.String() }
-
-func (s *State) putLegacyConfidence(c *PutLegacyConfidence) error {
-	if c == nil || c.Document.Name == "" {
+func (c *PutLegacyConfidence) applyTo(s *State, _ Entry) error {
+	if c.Document.Name == "" {
 		return fmt.Errorf("cannot mark a document without a name: %w", ErrBadChange)
 	}
 	s.legacyConfidence.Set(documentKey(c.Document), c)
 	return nil
 }
+
+func (c *PutLegacyConfidence) restoreTo(b *restorer) error { return c.applyTo(b.s, Entry{}) }
+
+func (c *PutLegacyConfidence) auditObject() string { return c.Document.String() }
 
 // HasLegacyConfidence reports whether a document was written for the confidence values used below
 // cluster level LevelOutcome.

@@ -96,15 +96,8 @@ func levelOfFields(v reflect.Value) Level {
 // PutLevel raises the level of the cluster.
 type PutLevel struct{ Level Level }
 
-func (*PutLevel) isChange() {}
-
-func (c *PutLevel) auditObject() string { return fmt.Sprintf("Level/%d", c.Level) }
-
-// Level returns the level of the cluster.
-func (s *State) Level() Level { return max(s.level, LevelFirst) }
-
-func (s *State) putLevel(c *PutLevel) error {
-	if c == nil || c.Level < s.Level() {
+func (c *PutLevel) applyTo(s *State, _ Entry) error {
+	if c.Level < s.Level() {
 		return fmt.Errorf("cannot lower the cluster level from %d: %w", s.Level(), ErrBadChange)
 	}
 	if c.Level > LevelMax {
@@ -118,3 +111,8 @@ func (s *State) putLevel(c *PutLevel) error {
 	}
 	return nil
 }
+
+func (c *PutLevel) auditObject() string { return fmt.Sprintf("Level/%d", c.Level) }
+
+// Level returns the level of the cluster.
+func (s *State) Level() Level { return max(s.level, LevelFirst) }

@@ -2,6 +2,7 @@ package policy
 
 import (
 	"encoding/binary"
+	"fmt"
 	"iter"
 
 	"github.com/tidegate/tidegate/policy/inventory"
@@ -15,8 +16,17 @@ type PutLetter struct {
 	Letter links.Letter `level:"3"`
 }
 
-func (*PutLetter) isChange()             {}
-func (*PutLetter) isRecord()             {}
+func (c *PutLetter) applyTo(s *State, _ Entry) error {
+	if c.Letter.Customer == "" {
+		return fmt.Errorf("cannot store an email without a customer: %w", ErrBadChange)
+	}
+	l := c.Letter
+	s.putLetter(&l)
+	return nil
+}
+
+func (c *PutLetter) restoreTo(b *restorer) error { return c.applyTo(b.s, Entry{}) }
+
 func (c *PutLetter) auditObject() string { return "Letter/" + c.Letter.Customer }
 
 // Letters yields the emails to a customer about its use of link addresses, oldest first.

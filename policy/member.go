@@ -17,10 +17,40 @@ type RemoveMember struct{ Name string }
 // field To names the next leader, and is empty if any member may take over.
 type MoveLeader struct{ To string }
 
-func (*PutMember) isChange()    {}
-func (*PutMember) isRecord()    {}
-func (*RemoveMember) isChange() {}
-func (*MoveLeader) isChange()   {}
+func (c *PutMember) applyTo(s *State, e Entry) error {
+	if c.Member.Name == "" {
+		return fmt.Errorf("cannot store a member without a name: %w", ErrBadChange)
+	}
+	m := c.Member
+	m.Since, m.By = s.at, e.By
+	s.members.Set([]byte(m.Name), &m)
+	return nil
+}
+
+func (c *PutMember) restoreTo(b *restorer) error {
+	if c.Member.Name == "" {
+		return fmt.Errorf("member without a name: %w", ErrBadChange)
+	}
+	m := c.Member
+	b.s.members.Set([]byte(m.Name), &m)
+	return nil
+}
+
+func (c *RemoveMember) applyTo(s *State, e Entry) error {
+	old, ok := s.members.Get([]byte(c.Name))
+	if !ok || !old.Removed.IsZero() {
+		return nil
+	}
+	m := *old
+	m.Removed = s.at
+	m.RemovedBy = e.By
+	m.Why = e.Reason
+	s.members.Set([]byte(m.Name), &m)
+	s.pruneRemovedMembers()
+	return nil
+}
+
+func (*MoveLeader) applyTo(*State, Entry) error { return nil }
 
 func (c *PutMember) auditObject() string    { return "Member/" + c.Member.Name }
 func (c *RemoveMember) auditObject() string { return "Member/" + c.Name }
@@ -71,41 +101,6 @@ func (s *State) MemberCount() int {
 		n++
 	}
 	return n
-}
-
-// applyMembershipChange applies a change to the membership or the cluster level. It passes other
-// changes to applyTokenChange.
-func (s *State) applyMembershipChange(c Change, e Entry) error {
-	switch c := c.(type) {
-	case *PutLevel:
-		return s.putLevel(c)
-	case *PutMember:
-		if c == nil || c.Member.Name == "" {
-			return fmt.Errorf("cannot store a member without a name: %w", ErrBadChange)
-		}
-		m := c.Member
-		m.Since, m.By = s.at, e.By
-		s.members.Set([]byte(m.Name), &m)
-		return nil
-	case *RemoveMember:
-		if c == nil {
-			return fmt.Errorf("cannot remove member: %w", ErrBadChange)
-		}
-		old, ok := s.members.Get([]byte(c.Name))
-		if !ok || !old.Removed.IsZero() {
-			return nil
-		}
-		m := *old
-		m.Removed = s.at
-		m.RemovedBy = e.By
-		m.Why = e.Reason
-		s.members.Set([]byte(m.Name), &m)
-		s.pruneRemovedMembers()
-		return nil
-	case *MoveLeader:
-		return nil
-	}
-	return s.applyTokenChange(c, e)
 }
 
 // pruneRemovedMembers drops the earliest removed member if more than MaxRemovedMembers are stored.

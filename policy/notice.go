@@ -20,7 +20,37 @@ import (
 // queue once it has been handled for each of the customer's mail addresses.
 type NoteMailed struct{ Mailed record.Mailed }
 
-func (*NoteMailed) isChange() {}
+// applyTo skips mitigations that are no longer stored.
+func (c *NoteMailed) applyTo(s *State, e Entry) error {
+	if len(c.Mailed.Notices) == 0 {
+		return ErrBadChange
+	}
+	keys := slices.SortedStableFunc(slices.Values(c.Mailed.Notices), func(a, b record.NoticeKey) int { return cmp.Compare(a.Mitigation, b.Mitigation) })
+	for len(keys) > 0 {
+		id, n := keys[0].Mitigation, 1
+		for n < len(keys) && keys[n].Mitigation == id {
+			n++
+		}
+		ownKeys := keys[:n]
+		keys = keys[n:]
+		old, ok := s.mitigations.Get(table.NumberKey(uint64(id)))
+		if !ok {
+			continue
+		}
+		m := *old.Mitigation
+		if what := c.Mailed.What; what == record.EventReached || what == record.EventUnreached || what == record.EventMailDelayed {
+			m.AddEvent(record.Event{At: s.at, Index: s.index, What: what, By: e.By, Text: c.Mailed.Text})
+		} else if m.Notices = s.remainingNotices(&m, ownKeys, c.Mailed.Address); c.Mailed.What != "" {
+			kinds := make([]string, n)
+			for i, k := range ownKeys {
+				kinds[i] = string(k.Kind)
+			}
+			m.AddEvent(record.Event{At: s.at, Index: s.index, What: c.Mailed.What, By: e.By, Code: reason.Mailed, Text: strings.Join(kinds, ", ") + format.NoticeKindsSeparator + c.Mailed.Text})
+		}
+		s.replaceMitigation(old, &keyedMitigation{Mitigation: &m, keys: old.keys})
+	}
+	return nil
+}
 
 // auditObject returns the name of the first mitigation only, because one mail may cover thousands.
 func (c *NoteMailed) auditObject() string { return mitigationObject(c.Mailed.Notices[0].Mitigation) }
@@ -102,38 +132,6 @@ func (s *State) indexNotices(h *keyedMitigation, put bool) {
 	}
 }
 
-// applyMailResult applies a NoteMailed change. It skips mitigations that are no longer stored.
-func (s *State) applyMailResult(c *NoteMailed, e Entry) error {
-	if c == nil || len(c.Mailed.Notices) == 0 {
-		return ErrBadChange
-	}
-	keys := slices.SortedStableFunc(slices.Values(c.Mailed.Notices), func(a, b record.NoticeKey) int { return cmp.Compare(a.Mitigation, b.Mitigation) })
-	for len(keys) > 0 {
-		id, n := keys[0].Mitigation, 1
-		for n < len(keys) && keys[n].Mitigation == id {
-			n++
-		}
-		ownKeys := keys[:n]
-		keys = keys[n:]
-		old, ok := s.mitigations.Get(table.NumberKey(uint64(id)))
-		if !ok {
-			continue
-		}
-		m := *old.Mitigation
-		if what := c.Mailed.What; what == record.EventReached || what == record.EventUnreached || what == record.EventMailDelayed {
-			m.AddEvent(record.Event{At: s.at, Index: s.index, What: what, By: e.By, Text: c.Mailed.Text})
-		} else if m.Notices = s.remainingNotices(&m, ownKeys, c.Mailed.Address); c.Mailed.What != "" {
-			kinds := make([]string, n)
-			for i, k := range ownKeys {
-				kinds[i] = string(k.Kind)
-			}
-			m.AddEvent(record.Event{At: s.at, Index: s.index, What: c.Mailed.What, By: e.By, Code: reason.Mailed, Text: strings.Join(kinds, ", ") + format.NoticeKindsSeparator + c.Mailed.Text})
-		}
-		s.replaceMitigation(old, &keyedMitigation{Mitigation: &m, keys: old.keys})
-	}
-	return nil
-}
-
 // remainingNotices returns the notices of m that stay queued after the notices with the given keys
 // have been handled for one recipient address. An empty address stands for all recipients.
 func (s *State) remainingNotices(m *record.Mitigation, keys []record.NoticeKey, address string) []record.Notice {
@@ -159,8 +157,20 @@ type PutMailedAlert struct {
 	Alert record.MailedAlert `level:"6"`
 }
 
-func (*PutMailedAlert) isChange() {}
-func (*PutMailedAlert) isRecord() {}
+func (c *PutMailedAlert) applyTo(s *State, _ Entry) error {
+	if c.Alert.Fingerprint == "" {
+		return fmt.Errorf("cannot store a mailed alert without its fingerprint: %w", ErrBadChange)
+	}
+	key := []byte(c.Alert.Fingerprint + " " + c.Alert.To)
+	if c.Alert.Summary == "" {
+		s.mailedAlerts.Remove(key)
+	} else {
+		s.mailedAlerts.Set(key, c)
+	}
+	return nil
+}
+
+func (c *PutMailedAlert) restoreTo(b *restorer) error { return c.applyTo(b.s, Entry{}) }
 
 // MailedAlerts yields the alerts that were mailed to staff and whose end has not been mailed yet.
 func (s *State) MailedAlerts() iter.Seq[record.MailedAlert] {
@@ -171,17 +181,4 @@ func (s *State) MailedAlerts() iter.Seq[record.MailedAlert] {
 			}
 		}
 	}
-}
-
-func (s *State) putMailedAlert(c *PutMailedAlert) error {
-	if c == nil || c.Alert.Fingerprint == "" {
-		return fmt.Errorf("cannot store a mailed alert without its fingerprint: %w", ErrBadChange)
-	}
-	key := []byte(c.Alert.Fingerprint + " " + c.Alert.To)
-	if c.Alert.Summary == "" {
-		s.mailedAlerts.Remove(key)
-	} else {
-		s.mailedAlerts.Set(key, c)
-	}
-	return nil
 }

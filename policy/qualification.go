@@ -17,18 +17,17 @@ type PutQualification struct {
 	Qualification record.Qualification `level:"6"`
 }
 
-func (*PutQualification) isChange() {}
-func (*PutQualification) isRecord() {}
-
-func (c *PutQualification) auditObject() string { return "Router/" + c.Qualification.Router }
-
-func (s *State) putQualification(c *PutQualification) error {
-	if c == nil || c.Qualification.Router == "" {
+func (c *PutQualification) applyTo(s *State, _ Entry) error {
+	if c.Qualification.Router == "" {
 		return fmt.Errorf("cannot store a qualification without its router: %w", ErrBadChange)
 	}
 	s.qualifications.Set([]byte(c.Qualification.Router), c)
 	return nil
 }
+
+func (c *PutQualification) restoreTo(b *restorer) error { return c.applyTo(b.s, Entry{}) }
+
+func (c *PutQualification) auditObject() string { return "Router/" + c.Qualification.Router }
 
 // QualificationStatus compares the latest test results of r with its current profile. The status
 // follows the documents: applying the measured profile changes it from failed to qualified.
@@ -74,21 +73,17 @@ type PutQualificationRun struct {
 	Run record.QualificationRun `level:"6"`
 }
 
-func (*PutQualificationRun) isChange() {}
-func (*PutQualificationRun) isRecord() {}
-
-func (c *PutQualificationRun) auditObject() string { return "Router/" + c.Run.Router }
-
-func (s *State) putQualificationRun(c *PutQualificationRun) error {
-	if c == nil {
-		return fmt.Errorf("cannot store a qualification run: %w", ErrBadChange)
-	}
+func (c *PutQualificationRun) applyTo(s *State, _ Entry) error {
 	s.qualificationRun = nil
 	if c.Run.ID != "" {
 		s.qualificationRun = &c.Run
 	}
 	return nil
 }
+
+func (c *PutQualificationRun) restoreTo(b *restorer) error { return c.applyTo(b.s, Entry{}) }
+
+func (c *PutQualificationRun) auditObject() string { return "Router/" + c.Run.Router }
 
 // QualificationRun returns the router qualification that is in progress at the given time, if there
 // is one.
@@ -153,15 +148,4 @@ func addTestRules(run *record.QualificationRun, set *wanted.Set, in *WantedInput
 		})
 	}
 	slices.SortStableFunc(set.Routes, func(a, b *wanted.Route) int { return cmp.Compare(a.Key, b.Key) })
-}
-
-// yieldQualificationRecords yields the snapshot records of the qualifications and the current run.
-// It returns false if yield stopped the iteration.
-func (s *State) yieldQualificationRecords(yield func(Record) bool) bool {
-	for q := range s.qualifications.Values() {
-		if !yield(q) {
-			return false
-		}
-	}
-	return s.qualificationRun == nil || yield(&PutQualificationRun{Run: *s.qualificationRun})
 }

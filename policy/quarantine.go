@@ -15,9 +15,20 @@ type PutQuarantine struct{ Quarantine record.Quarantine }
 // quarantined.
 type EndQuarantine struct{ Source string }
 
-func (*PutQuarantine) isChange() {}
-func (*EndQuarantine) isChange() {}
-func (*PutQuarantine) isRecord() {}
+func (c *PutQuarantine) applyTo(s *State, _ Entry) error {
+	q := c.Quarantine
+	q.Since = s.at
+	return s.putQuarantine(q)
+}
+
+func (c *EndQuarantine) applyTo(s *State, _ Entry) error {
+	s.quarantines.Remove([]byte(c.Source))
+	return nil
+}
+
+func (c *PutQuarantine) restoreTo(b *restorer) error {
+	return b.s.putQuarantine(c.Quarantine)
+}
 
 func (s *State) putQuarantine(q record.Quarantine) error {
 	if q.Source == "" {
@@ -99,9 +110,23 @@ type PutFreeze struct{ Freeze record.Freeze }
 // EndFreeze ends the freeze. It has no effect if the cluster is not frozen.
 type EndFreeze struct{}
 
-func (*PutFreeze) isChange() {}
-func (*EndFreeze) isChange() {}
-func (*PutFreeze) isRecord() {}
+func (c *PutFreeze) applyTo(s *State, _ Entry) error {
+	f := c.Freeze
+	f.Since = s.at
+	s.freeze = &f
+	return nil
+}
+
+func (*EndFreeze) applyTo(s *State, _ Entry) error {
+	s.freeze = nil
+	return nil
+}
+
+func (c *PutFreeze) restoreTo(b *restorer) error {
+	f := c.Freeze
+	b.s.freeze = &f
+	return nil
+}
 
 // Frozen returns the current freeze, if there is one. An expired freeze is still returned until the
 // leader commits an entry that ends it.

@@ -17,19 +17,18 @@ type PutScrubberStatus struct {
 	Status record.ScrubberStatus `level:"4"`
 }
 
-func (*PutScrubberStatus) isChange() {}
-func (*PutScrubberStatus) isRecord() {}
-
-func (c *PutScrubberStatus) auditObject() string { return "Scrubber/" + c.Status.Name }
-
-func (s *State) putScrubberStatus(c *PutScrubberStatus) error {
-	if c == nil || c.Status.Name == "" {
+func (c *PutScrubberStatus) applyTo(s *State, _ Entry) error {
+	if c.Status.Name == "" {
 		return fmt.Errorf("cannot store a scrubber status without a name: %w", ErrBadChange)
 	}
 	status := c.Status
 	s.scrubbers.Set([]byte(status.Name), &status)
 	return nil
 }
+
+func (c *PutScrubberStatus) restoreTo(b *restorer) error { return c.applyTo(b.s, Entry{}) }
+
+func (c *PutScrubberStatus) auditObject() string { return "Scrubber/" + c.Status.Name }
 
 // Scrubbers yields the Scrubber documents, by name.
 func (s *State) Scrubbers() iter.Seq[*inventory.Scrubber] { return s.inv.Scrubbers() }

@@ -40,6 +40,9 @@ const (
 // that shares almost all of its structure with the old one. Its methods are safe for concurrent
 // use, and their results must not be modified. As an exception, a State returned by Batch.Apply is
 // valid only until the next call of Batch.Apply.
+//
+// A new table is a field here and an entry in commit. Unless it is an index of other tables, it also
+// needs an entry in snapshotSections.
 type State struct {
 	index   record.Index
 	at      time.Time
@@ -170,56 +173,13 @@ func CompilePolicies[T any](s *State, compile func(iter.Seq[*inventory.Policy]) 
 // NewState returns the empty State at index 0, from which a new cluster starts.
 func NewState() *State {
 	return &State{
-		nextID:                1,
-		inv:                   inventory.New(),
-		policyCache:           &compiledPolicies{},
-		speakerInventory:      &speakerInventory{},
-		mitigations:           table.New[*keyedMitigation](),
-		active:                table.New[*keyedMitigation](),
-		ended:                 table.New[*keyedMitigation](),
-		byCustomer:            table.New[*keyedMitigation](),
-		byExpiry:              table.New[*keyedMitigation](),
-		activeCountByCustomer: table.New[int](),
-		activeCountByPolicy:   table.New[int](),
-		routes:                table.New[*route](),
-		groupRoutes:           table.New[int](),
-		entries:               table.New[int](),
-		attacks:               table.New[*record.Attack](),
-		attacksByTime:         table.New[*record.Attack](),
-		endedByTime:           table.New[*record.Attack](),
-		unansweredByTime:      table.New[*record.Attack](),
-		unansweredCounts:      table.New[int](),
-		startRates:            newStartRates(),
-		usage:                 newBudgetUsage(),
-		quarantines:           table.New[*record.Quarantine](),
-		tokens:                table.New[*record.Token](),
-		tokensByEnd:           table.New[*record.Token](),
-		members:               table.New[*record.Member](),
-		quarantinedRules:      table.New[*QuarantinedRule](),
-		signInRevocations:     table.New[*RevokeSignIns](),
-		revokedCertificates:   table.New[*RevokeCertificate](),
-		exceptions:            table.New[*PutException](),
-		offloaded:             table.New[*keyedMitigation](),
-		canaries:              table.New[*keyedMitigation](),
-		ledger:                links.New(),
-		linkPlans:             table.New[*links.Plan](),
-		linkBlocks:            table.New[*links.Block](),
-		letters:               table.New[*links.Letter](),
-		queuedLetters:         table.New[*links.Letter](),
-		results:               table.New[*Result](),
-		resultsByTime:         table.New[*Result](),
-		pending:               table.New[*keyedMitigation](),
-		awaiting:              table.New[*keyedMitigation](),
-		unapproved:            table.New[*keyedMitigation](),
-		notices:               table.New[*record.Waiting](),
-		partlyEnforced:        table.New[*keyedMitigation](),
-		diversions:            table.New[*keyedMitigation](),
-		scrubbers:             table.New[*record.ScrubberStatus](),
-		mailFailed:            table.New[*keyedMitigation](),
-		nextApprovalID:        1,
-		requests:              table.New[*record.PendingRequest](),
-		openRequests:          table.New[*record.PendingRequest](),
-		closedRequests:        table.New[*record.PendingRequest](),
+		nextID:           1,
+		inv:              inventory.New(),
+		policyCache:      &compiledPolicies{},
+		speakerInventory: &speakerInventory{},
+		startRates:       newStartRates(),
+		ledger:           links.New(),
+		nextApprovalID:   1,
 	}
 }
 
@@ -245,7 +205,7 @@ func (s *State) apply(e Entry, cs []Change, owner *table.Stamp) (next *State, er
 		return s, fmt.Errorf("cannot apply entry %d after entry %d: %w", e.Index, s.index, ErrOrder)
 	}
 	n := *s
-	n.enableInPlaceUpdates(owner)
+	n.setBatchOwner(owner)
 	n.routeChanges = s.routeChanges.logForNextState(e.Index > s.index)
 	n.index = e.Index
 	if e.At.After(n.at) {
@@ -319,61 +279,21 @@ func documentPrefixCount(doc inventory.Document) int {
 	return 0
 }
 
-// commit calls Commit on each table of s once all changes have been applied.
+// commit ends the in-place changes of each table of s, once all changes have been applied.
 func (s *State) commit() {
-	s.inv.Commit()
-	s.mitigations.Commit()
-	s.active.Commit()
-	s.ended.Commit()
-	s.endedWithoutNotices.Commit()
-	s.byCustomer.Commit()
-	s.byExpiry.Commit()
-	s.activeCountByCustomer.Commit()
-	s.activeCountByPolicy.Commit()
-	s.byDestination.Commit()
-	s.routes.Commit()
-	s.groupRoutes.Commit()
-	s.entries.Commit()
-	s.attacks.Commit()
-	s.tokens.Commit()
-	s.tokensByEnd.Commit()
-	s.members.Commit()
-	s.quarantinedRules.Commit()
-	s.signInRevocations.Commit()
-	s.revokedCertificates.Commit()
-	s.ledger.Commit()
-	s.linkPlans.Commit()
-	s.linkBlocks.Commit()
-	s.letters.Commit()
-	s.queuedLetters.Commit()
-	s.canaries.Commit()
-	s.offloaded.Commit()
-	s.attacksByTime.Commit()
-	s.endedByTime.Commit()
-	s.startRates.commit()
-	s.usage.counts.Commit()
-	s.quarantines.Commit()
-	s.unansweredByTime.Commit()
-	s.unansweredCounts.Commit()
-	s.attacksByTarget.Commit()
-	s.results.Commit()
-	s.resultsByTime.Commit()
-	s.pending.Commit()
-	s.awaiting.Commit()
-	s.unapproved.Commit()
-	s.notices.Commit()
-	s.mailFailed.Commit()
-	s.partlyEnforced.Commit()
-	s.diversions.Commit()
-	s.scrubbers.Commit()
-	s.exceptions.Commit()
-	s.mailedAlerts.Commit()
-	s.qualifications.Commit()
-	s.modes.Commit()
-	s.legacyConfidence.Commit()
-	s.requests.Commit()
-	s.openRequests.Commit()
-	s.closedRequests.Commit()
+	s.setBatchOwner(nil) // This commits the tables that are listed there.
+	for _, t := range []interface{ Commit() }{
+		&s.inv,
+		&s.activeCountByPolicy, &s.pending, &s.awaiting, &s.unapproved, &s.partlyEnforced, &s.diversions, &s.mailFailed, &s.canaries, &s.offloaded,
+		&s.groupRoutes, &s.entries,
+		&s.unansweredCounts, &s.startRates.minute.counts, &s.startRates.hour.counts,
+		&s.quarantines, &s.tokens, &s.tokensByEnd, &s.members, &s.quarantinedRules, &s.signInRevocations, &s.revokedCertificates,
+		&s.scrubbers, &s.exceptions, &s.mailedAlerts, &s.qualifications, &s.modes, &s.legacyConfidence,
+		&s.ledger, &s.linkPlans, &s.linkBlocks, &s.letters, &s.queuedLetters,
+		&s.results, &s.resultsByTime, &s.requests, &s.openRequests, &s.closedRequests,
+	} {
+		t.Commit()
+	}
 }
 
 func (s *State) putResult(r *Result) {

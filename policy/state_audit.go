@@ -106,19 +106,36 @@ func (r *AuditRecord) Follows(prev *AuditRecord) bool {
 	return r.Seq == prev.Seq+1 && r.Prev == prev.Hash
 }
 
-func (*AuditRecord) isRecord() {}
+// restoreTo rejects a record that breaks the hash chain, because that means that the history in the
+// snapshot was altered.
+func (r *AuditRecord) restoreTo(b *restorer) error {
+	if r.Seq == 0 || r.Hash != r.Sum() {
+		return fmt.Errorf("audit record does not match its stored hash: %w", ErrBadChange)
+	}
+	last := b.s.audit.last()
+	if last != nil && !r.Follows(last) {
+		return fmt.Errorf("audit record %d does not follow record %d: %w", r.Seq, last.Seq, ErrBadChange)
+	}
+	b.s.audit.enabled = true
+	b.s.audit.add(r)
+	return nil
+}
 
 // BeginAudit starts the audit chain, and the item that contains it becomes the first record. A new
 // cluster has it in its first entry. An older cluster gets it when it is raised to LevelMembers.
 type BeginAudit struct{}
 
-func (*BeginAudit) isChange() {}
+func (*BeginAudit) applyTo(s *State, _ Entry) error {
+	s.audit.enabled = true
+	return nil
+}
 
 // NoteDifferences adds a description of document changes to the audit record of the log item that
 // contains it. The leader writes the text, so that it is the same on every node.
 type NoteDifferences struct{ Lines []string }
 
-func (*NoteDifferences) isChange() {}
+// applyTo does nothing, because this change affects only the audit record.
+func (*NoteDifferences) applyTo(*State, Entry) error { return nil }
 
 // auditTrail holds the newest part of the audit chain. It is a persistent data structure: an
 // extended trail shares its records with the original, and two trails may grow from the same one,
@@ -331,30 +348,4 @@ func (s *State) AuditFrom(seq uint64) iter.Seq[*AuditRecord] {
 			}
 		}
 	}
-}
-
-// yieldAuditRecords yields the retained audit records for a snapshot. It returns false if yield
-// stopped the iteration.
-func (s *State) yieldAuditRecords(yield func(Record) bool) bool {
-	for r := range s.AuditFrom(0) {
-		if !yield(r) {
-			return false
-		}
-	}
-	return true
-}
-
-// addAuditRecord restores an audit record. It rejects a record that breaks the hash chain, because
-// that means that the history in the snapshot was altered.
-func (b *restorer) addAuditRecord(r *AuditRecord) error {
-	if r == nil || r.Seq == 0 || r.Hash != r.Sum() {
-		return fmt.Errorf("audit record does not match its stored hash: %w", ErrBadChange)
-	}
-	last := b.s.audit.last()
-	if last != nil && !r.Follows(last) {
-		return fmt.Errorf("audit record %d does not follow record %d: %w", r.Seq, last.Seq, ErrBadChange)
-	}
-	b.s.audit.enabled = true
-	b.s.audit.add(r)
-	return nil
 }

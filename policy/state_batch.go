@@ -53,10 +53,10 @@ func (b *Batch) reapplyItems() (err error) {
 	return nil
 }
 
-// enableInPlaceUpdates lets the tables that attack signals change most often modify the nodes of
+// setBatchOwner lets the tables that attack signals change most often modify the nodes of
 // the given owner in place. The other tables still copy their nodes. The inventory tables must
 // never be added to this list, because apply and Precomputed read them from earlier States.
-func (s *State) enableInPlaceUpdates(owner *table.Stamp) {
+func (s *State) setBatchOwner(owner *table.Stamp) {
 	for _, t := range []interface{ Resume(*table.Stamp) }{
 		&s.mitigations, &s.active, &s.ended, &s.endedWithoutNotices, &s.byCustomer, &s.byExpiry, &s.activeCountByCustomer, &s.byDestination, &s.notices, &s.routes,
 		&s.attacks, &s.attacksByTime, &s.endedByTime, &s.unansweredByTime, &s.attacksByTarget,

@@ -1,126 +1,36 @@
 package policy
 
 import (
+	"cmp"
 	"fmt"
+	"reflect"
 
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/record"
+	"github.com/tidegate/tidegate/policy/table"
 )
 
 // applyChange applies one change in place. The State must not have been published yet.
 func (s *State) applyChange(c Change, e Entry) error {
-	switch c := c.(type) {
-	case *PutDocument:
-		return s.putDocument(c)
-	case *DeleteDocument:
-		return s.deleteDocument(c)
-	case *PutMitigation:
-		if c == nil || c.Mitigation == nil {
-			return fmt.Errorf("cannot store mitigation: %w", ErrBadChange)
-		}
-		m := *c.Mitigation
-		m.Changed, m.History = s.index, record.WithEntryIndex(m.History, s.index)
-		old, _ := s.Mitigation(m.ID)
-		s.queueNotice(old, &m)
-		return s.putMitigation(&m)
-	case *EndMitigation:
-		return s.endMitigation(c, e)
-	case *PutAttack:
-		if c == nil {
-			return fmt.Errorf("cannot store attack: %w", ErrBadChange)
-		}
-		a := c.Attack
-		a.At = s.at
-		s.putAttack(&a)
-		return nil
-	case *PutResult:
-		if c == nil || c.Result.RequestID == "" {
-			return fmt.Errorf("cannot store a result without a request id: %w", ErrBadChange)
-		}
-		r := c.Result
-		r.Index, r.At = s.index, s.at
-		s.putResult(&r)
-		return nil
-	case *PutLease:
-		s.leaseAt = s.at
-		return nil
-	case *BeginAudit:
-		s.audit.enabled = true
-		return nil
-	case *NoteDifferences: // This change affects only the audit record.
-		return nil
-	case *PutQualification:
-		return s.putQualification(c)
-	case *PutQualificationRun:
-		return s.putQualificationRun(c)
-	case *PutDetectionMode:
-		return s.putDetectionMode(c)
-	case *PutLegacyConfidence:
-		return s.putLegacyConfidence(c)
-	case *NoteMailed:
-		return s.applyMailResult(c, e)
+	if err := checkNotNil(c); err != nil {
+		return err
 	}
-	return s.applyControlChange(c, e)
+	return c.applyTo(s, e)
 }
 
-// applyControlChange applies changes to approval requests, the freeze, detector quarantines,
-// scrubber statuses, exceptions, mailed alerts and revocations, and dispatches the remaining change
-// types. It continues the switch in applyChange.
-func (s *State) applyControlChange(c Change, e Entry) error {
-	switch c := c.(type) {
-	case *PutOrder:
-		if c == nil {
-			return fmt.Errorf("cannot store approval request: %w", ErrBadChange)
-		}
-		o := c.Order
-		o.Changed = s.index
-		return s.putRequest(&o)
-	case *PutFreeze:
-		if c == nil {
-			return fmt.Errorf("cannot store freeze: %w", ErrBadChange)
-		}
-		f := c.Freeze
-		f.Since = s.at
-		s.freeze = &f
-		return nil
-	case *EndFreeze:
-		s.freeze = nil
-		return nil
-	case *PutQuarantine:
-		if c == nil {
-			return fmt.Errorf("cannot store quarantine: %w", ErrBadChange)
-		}
-		q := c.Quarantine
-		q.Since = s.at
-		return s.putQuarantine(q)
-	case *EndQuarantine:
-		if c == nil {
-			return fmt.Errorf("cannot end quarantine: %w", ErrBadChange)
-		}
-		s.quarantines.Remove([]byte(c.Source))
-		return nil
-	case *PutScrubberStatus:
-		return s.putScrubberStatus(c)
-	case *PutException:
-		return s.putException(c)
-	case *PutMailedAlert:
-		return s.putMailedAlert(c)
-	case *RevokeCertificate:
-		return s.revokeCertificate(c)
-	case *RevokeSignIns:
-		return s.revokeSignIns(c)
+// checkNotNil returns an error if a change or record is nil or a nil pointer.
+func checkNotNil(v any) error {
+	switch {
+	case v == nil:
+		return ErrUnknownChange
+	case reflect.ValueOf(v).IsNil():
+		return fmt.Errorf("empty %T: %w", v, ErrBadChange)
 	}
-	switch c.(type) {
-	case *PutQuarantinedRule, *EndQuarantinedRule:
-		return s.applyRuleQuarantineChange(c, e)
-	case *NoteLinkDay, *PutLinks, *PutLinkPlan, *PutLinkBlock, *PutLetter:
-		return s.applyLinkChange(c)
-	}
-	return s.applyMembershipChange(c, e)
+	return nil
 }
 
-func (s *State) putDocument(c *PutDocument) error {
-	if c == nil || inventory.RefOf(c.Document).Name == "" {
+func (c *PutDocument) applyTo(s *State, _ Entry) error {
+	if inventory.RefOf(c.Document).Name == "" {
 		return fmt.Errorf("cannot store a document without a name: %w", ErrBadChange)
 	}
 	if err := s.inv.Put(c.Document); err != nil {
@@ -130,18 +40,9 @@ func (s *State) putDocument(c *PutDocument) error {
 	return nil
 }
 
-// resetDocumentCaches discards the caches that depend on documents of kind k.
-func (s *State) resetDocumentCaches(k inventory.DocumentKind) {
-	s.speakerInventory = &speakerInventory{}
-	if k == inventory.KindPolicy {
-		s.policyCache = &compiledPolicies{}
-	}
-}
+func (c *PutDocument) restoreTo(b *restorer) error { return c.applyTo(b.s, Entry{}) }
 
-func (s *State) deleteDocument(c *DeleteDocument) error {
-	if c == nil {
-		return fmt.Errorf("cannot delete document: %w", ErrBadChange)
-	}
+func (c *DeleteDocument) applyTo(s *State, _ Entry) error {
 	if err := s.inv.Remove(c.Ref); err != nil {
 		return fmt.Errorf("%w: %w", ErrBadChange, err)
 	}
@@ -150,4 +51,89 @@ func (s *State) deleteDocument(c *DeleteDocument) error {
 	}
 	s.resetDocumentCaches(c.Ref.Kind)
 	return nil
+}
+
+func (c *PutMitigation) applyTo(s *State, _ Entry) error {
+	if c.Mitigation == nil {
+		return fmt.Errorf("cannot store mitigation: %w", ErrBadChange)
+	}
+	m := *c.Mitigation
+	m.Changed, m.History = s.index, record.WithEntryIndex(m.History, s.index)
+	old, _ := s.Mitigation(m.ID)
+	s.queueNotice(old, &m)
+	return s.putMitigation(&m)
+}
+
+func (c *PutMitigation) restoreTo(b *restorer) error {
+	if c.Mitigation == nil {
+		return fmt.Errorf("empty mitigation record: %w", ErrBadChange)
+	}
+	if b.routes > 0 {
+		return fmt.Errorf("mitigation record after route records: %w", ErrOrder)
+	}
+	m := *c.Mitigation
+	return b.s.putMitigation(&m)
+}
+
+// applyTo replaces the stored mitigation with a copy in phase Over, and queues a notice to
+// the customer if one is needed.
+func (c *EndMitigation) applyTo(s *State, e Entry) error {
+	old, ok := s.mitigations.Get(table.NumberKey(uint64(c.ID)))
+	if !ok || old.Phase == record.Over {
+		return fmt.Errorf("cannot end mitigation %d, which is not active: %w", c.ID, ErrBadChange)
+	}
+	if c.Cause == "" {
+		return fmt.Errorf("cannot end mitigation %d without a cause: %w", c.ID, ErrBadChange)
+	}
+	m := *old.Mitigation
+	m.Finish(c.Cause, cmp.Or(c.Note, e.Reason), s.at, cmp.Or(c.By, e.By))
+	m.Changed = s.index
+	s.queueNotice(old.Mitigation, &m)
+	s.replaceMitigation(old, &keyedMitigation{Mitigation: &m, keys: old.keys})
+	return nil
+}
+
+func (c *PutAttack) applyTo(s *State, _ Entry) error {
+	a := c.Attack
+	a.At = s.at
+	s.putAttack(&a)
+	return nil
+}
+
+func (c *PutAttack) restoreTo(b *restorer) error {
+	a := c.Attack
+	b.s.putAttack(&a)
+	return nil
+}
+
+func (c *PutResult) applyTo(s *State, _ Entry) error {
+	if c.Result.RequestID == "" {
+		return fmt.Errorf("cannot store a result without a request id: %w", ErrBadChange)
+	}
+	r := c.Result
+	r.Index, r.At = s.index, s.at
+	s.putResult(&r)
+	return nil
+}
+
+func (c *PutResult) restoreTo(b *restorer) error {
+	if c.Result.RequestID == "" {
+		return fmt.Errorf("result without a request id: %w", ErrBadChange)
+	}
+	res := c.Result
+	b.s.putResult(&res)
+	return nil
+}
+
+func (*PutLease) applyTo(s *State, _ Entry) error {
+	s.leaseAt = s.at
+	return nil
+}
+
+// resetDocumentCaches discards the caches that depend on documents of kind k.
+func (s *State) resetDocumentCaches(k inventory.DocumentKind) {
+	s.speakerInventory = &speakerInventory{}
+	if k == inventory.KindPolicy {
+		s.policyCache = &compiledPolicies{}
+	}
 }

@@ -24,7 +24,7 @@ func TestChangeTypeHashNamesAreCompleteAndStable(t *testing.T) {
 		EndUnborne NoteDifferences RevokeSignIns RevokeCertificate NoteMailed NoteLinkDay PutLinks PutLinkPlan
 		PutLinkBlock PutLetter PutScrubberStatus PutException PutMailedAlert PutQualification PutQualificationRun
 		PutDetectionMode PutLegacyConfidence`)
-	hashedtest.CheckNames(t, policy.HashedNames, want, "isChange")
+	hashedtest.CheckNames(t, policy.HashedNames, want, "applyTo")
 }
 
 // TestEveryRecordFieldIsHashedOnce checks that every field of each record type, including nested

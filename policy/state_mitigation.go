@@ -1,7 +1,6 @@
 package policy
 
 import (
-	"cmp"
 	"encoding/binary"
 	"fmt"
 	"iter"
@@ -29,27 +28,6 @@ func (s *State) putMitigation(m *record.Mitigation) error {
 	old, _ := s.mitigations.Get(table.NumberKey(uint64(m.ID)))
 	s.nextID = max(s.nextID, m.ID+1)
 	s.replaceMitigation(old, next)
-	return nil
-}
-
-// endMitigation replaces the stored mitigation with a copy in phase Over, and queues a notice to
-// the customer if one is needed.
-func (s *State) endMitigation(c *EndMitigation, e Entry) error {
-	if c == nil {
-		return fmt.Errorf("cannot end mitigation: %w", ErrBadChange)
-	}
-	old, ok := s.mitigations.Get(table.NumberKey(uint64(c.ID)))
-	if !ok || old.Phase == record.Over {
-		return fmt.Errorf("cannot end mitigation %d, which is not active: %w", c.ID, ErrBadChange)
-	}
-	if c.Cause == "" {
-		return fmt.Errorf("cannot end mitigation %d without a cause: %w", c.ID, ErrBadChange)
-	}
-	m := *old.Mitigation
-	m.Finish(c.Cause, cmp.Or(c.Note, e.Reason), s.at, cmp.Or(c.By, e.By))
-	m.Changed = s.index
-	s.queueNotice(old.Mitigation, &m)
-	s.replaceMitigation(old, &keyedMitigation{Mitigation: &m, keys: old.keys})
 	return nil
 }
 

@@ -3,21 +3,22 @@ package policy
 import (
 	"fmt"
 	"iter"
+	"slices"
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/links"
 	"github.com/tidegate/tidegate/policy/record"
+	"github.com/tidegate/tidegate/policy/table"
 )
 
 // Record is one element of a State's snapshot.
-//
-// The implementations are *MetaRecord, *RouteRecord, *AuditRecord, *PutDocument, *PutMitigation,
-// *PutAttack, *PutResult, *PutOrder, *PutFreeze, *PutQuarantine, *PutToken, *PutMember,
-// *PutQuarantinedRule, *RevokeSignIns, *RevokeCertificate, *PutScrubberStatus, *PutException,
-// *PutMailedAlert, *PutQualification, *PutQualificationRun, *PutDetectionMode,
-// *PutLegacyConfidence, *PutLinks, *PutLinkPlan, *PutLinkBlock and *PutLetter.
-type Record interface{ isRecord() }
+type Record interface {
+	// restoreTo adds the record to the State that b builds. Unlike Change.applyTo, it keeps the times
+	// and indexes that the record holds.
+	restoreTo(b *restorer) error
+}
 
 // MetaRecord is the first record of a State.
 type MetaRecord struct {
@@ -40,122 +41,118 @@ type RouteRecord struct {
 	Changed record.Index
 }
 
-func (*MetaRecord) isRecord()    {}
-func (*RouteRecord) isRecord()   {}
-func (*PutDocument) isRecord()   {}
-func (*PutMitigation) isRecord() {}
-func (*PutAttack) isRecord()     {}
-func (*PutResult) isRecord()     {}
+func (r *MetaRecord) restoreTo(b *restorer) error {
+	if b.n != 0 {
+		return fmt.Errorf("the meta record must come first and only once: %w", ErrOrder)
+	}
+	b.meta = r
+	b.s.index = r.Index
+	b.s.at = r.At
+	b.s.leaseAt = r.LeaseAt
+	b.s.level = r.Level
+	return nil
+}
+
+func (r *RouteRecord) restoreTo(b *restorer) error {
+	old, ok := b.s.routes.Get([]byte(r.Key))
+	if !ok {
+		return fmt.Errorf("no mitigation has the route %q: %w", r.Key, ErrIncomplete)
+	}
+	next := *old
+	next.changed = r.Changed
+	b.s.routes.Set([]byte(r.Key), &next)
+	b.routes++
+	return nil
+}
 
 // Records yields the complete contents of s in a fixed order, starting with the MetaRecord, the
 // documents, the mitigations and the routes. Equal States yield equal records.
 func (s *State) Records() iter.Seq[Record] {
 	return func(yield func(Record) bool) {
-		count := s.requests.N + s.mitigations.N + s.routes.N + s.attacks.N + s.results.N + s.inv.Count() + s.quarantines.N + s.tokens.N + s.members.N +
-			s.quarantinedRules.N + s.signInRevocations.N + s.revokedCertificates.N + s.scrubbers.N + s.exceptions.N + s.mailedAlerts.N + s.linkRecordCount()
-		if s.freeze != nil {
-			count++
+		sections := s.snapshotSections()
+		meta := &MetaRecord{Index: s.index, At: s.at, LeaseAt: s.leaseAt, NextID: s.nextID, NextOrder: s.nextApprovalID - 1, Level: s.level}
+		for _, section := range sections {
+			meta.Count += uint64(section.count)
 		}
-		if s.qualificationRun != nil {
-			count++
-		}
-		count += s.audit.n + s.qualifications.N + s.modes.N + s.legacyConfidence.N
-		if !yield(&MetaRecord{Index: s.index, At: s.at, LeaseAt: s.leaseAt, NextID: s.nextID, NextOrder: s.nextApprovalID - 1, Level: s.level, Count: uint64(count)}) {
+		if !yield(meta) {
 			return
 		}
-		for _, k := range inventory.AllDocumentKinds() {
-			for d := range s.Documents(k) {
-				if !yield(&PutDocument{Document: d}) {
+		for _, section := range sections {
+			for r := range section.records {
+				if !yield(r) {
 					return
 				}
 			}
 		}
-		for m := range s.Mitigations() {
-			if !yield(&PutMitigation{Mitigation: m}) {
-				return
-			}
-		}
-		for k, r := range s.Routes() {
-			if !yield(&RouteRecord{Key: k, Changed: r.Changed}) {
-				return
-			}
-		}
-		for a := range s.attacks.Values() {
-			if !yield(&PutAttack{Attack: *a}) {
-				return
-			}
-		}
-		if s.yieldRequestRecords(yield) && s.yieldAuditRecords(yield) && s.yieldLinkRecords(yield) && s.yieldQualificationRecords(yield) && s.yieldDetectionRecords(yield) {
-			s.yieldControlRecords(yield)
-		}
 	}
 }
 
-// yieldRequestRecords yields the snapshot records of the write results and the PendingRequests. It
-// returns false if yield stopped the iteration.
-func (s *State) yieldRequestRecords(yield func(Record) bool) bool {
-	for r := range s.results.Values() {
-		if !yield(&PutResult{Result: *r}) {
-			return false
-		}
-	}
-	for o := range s.Orders() {
-		if !yield(&PutOrder{Order: *o}) {
-			return false
-		}
-	}
-	return true
+// snapshotSection holds the records of one kind in a snapshot.
+type snapshotSection struct {
+	count   int
+	records iter.Seq[Record]
 }
 
-// yieldControlRecords yields the snapshot records of the freeze, quarantines, tokens, members,
-// revocations, scrubber statuses, mailed alerts and exceptions.
-func (s *State) yieldControlRecords(yield func(Record) bool) {
-	if s.freeze != nil && !yield(&PutFreeze{Freeze: *s.freeze}) {
-		return
+// snapshotSections lists all that a snapshot stores. The other tables of s are indexes, which
+// Restore rebuilds. The digest depends on this order, so a new section goes at the end.
+func (s *State) snapshotSections() []snapshotSection {
+	return []snapshotSection{
+		{s.inv.Count(), s.documentRecords},
+		tableSection(&s.mitigations, func(m *keyedMitigation) Record { return &PutMitigation{m.Mitigation} }),
+		tableSection(&s.routes, func(r *route) Record { return &RouteRecord{Key: r.key, Changed: r.changed} }),
+		tableSection(&s.attacks, func(a *record.Attack) Record { return &PutAttack{*a} }),
+		tableSection(&s.results, func(r *Result) Record { return &PutResult{*r} }),
+		tableSection(&s.requests, func(r *record.PendingRequest) Record { return &PutOrder{*r} }),
+		sectionOf(s.audit.n, s.AuditFrom(0), asRecord),
+		{s.ledgerRecordCount(), s.ledgerRecords},
+		tableSection(&s.linkPlans, func(p *links.Plan) Record { return &PutLinkPlan{*p} }),
+		tableSection(&s.linkBlocks, func(b *links.Block) Record { return &PutLinkBlock{*b} }),
+		tableSection(&s.letters, func(l *links.Letter) Record { return &PutLetter{*l} }),
+		tableSection(&s.qualifications, asRecord),
+		optionalSection(s.qualificationRun, func(r *record.QualificationRun) Record { return &PutQualificationRun{*r} }),
+		tableSection(&s.modes, asRecord),
+		tableSection(&s.legacyConfidence, asRecord),
+		optionalSection(s.freeze, func(f *record.Freeze) Record { return &PutFreeze{*f} }),
+		tableSection(&s.quarantines, func(q *record.Quarantine) Record { return &PutQuarantine{*q} }),
+		tableSection(&s.tokens, func(t *record.Token) Record { return &PutToken{*t} }),
+		tableSection(&s.members, func(m *record.Member) Record { return &PutMember{*m} }),
+		tableSection(&s.quarantinedRules, func(r *QuarantinedRule) Record { return &PutQuarantinedRule{*r} }),
+		tableSection(&s.signInRevocations, asRecord),
+		tableSection(&s.scrubbers, func(st *record.ScrubberStatus) Record { return &PutScrubberStatus{*st} }),
+		tableSection(&s.revokedCertificates, asRecord),
+		tableSection(&s.mailedAlerts, asRecord),
+		tableSection(&s.exceptions, asRecord),
 	}
-	for q := range s.quarantines.Values() {
-		if !yield(&PutQuarantine{Quarantine: *q}) {
-			return
-		}
+}
+
+func sectionOf[V any](count int, values iter.Seq[V], toRecord func(V) Record) snapshotSection {
+	return snapshotSection{count, func(yield func(Record) bool) {
+		values(func(v V) bool { return yield(toRecord(v)) })
+	}}
+}
+
+func tableSection[V any](t *table.Table[V], toRecord func(V) Record) snapshotSection {
+	return sectionOf(t.N, t.Values(), toRecord)
+}
+
+// optionalSection returns a section with one record, or with none if v is nil.
+func optionalSection[V any](v *V, toRecord func(*V) Record) snapshotSection {
+	var values []*V
+	if v != nil {
+		values = append(values, v)
 	}
-	for t := range s.tokens.Values() {
-		if !yield(&PutToken{Token: *t}) {
-			return
-		}
-	}
-	for m := range s.members.Values() {
-		if !yield(&PutMember{Member: *m}) {
-			return
-		}
-	}
-	for u := range s.quarantinedRules.Values() {
-		if !yield(&PutQuarantinedRule{Rule: *u}) {
-			return
-		}
-	}
-	for r := range s.signInRevocations.Values() {
-		if !yield(r) {
-			return
-		}
-	}
-	for st := range s.scrubbers.Values() {
-		if !yield(&PutScrubberStatus{*st}) {
-			return
-		}
-	}
-	for r := range s.revokedCertificates.Values() {
-		if !yield(r) {
-			return
-		}
-	}
-	for r := range s.mailedAlerts.Values() {
-		if !yield(r) {
-			return
-		}
-	}
-	for r := range s.exceptions.Values() {
-		if !yield(r) {
-			return
+	return sectionOf(len(values), slices.Values(values), toRecord)
+}
+
+// asRecord is the conversion for values that are records already.
+func asRecord[R Record](r R) Record { return r }
+
+func (s *State) documentRecords(yield func(Record) bool) {
+	for _, k := range inventory.AllDocumentKinds() {
+		for d := range s.Documents(k) {
+			if !yield(&PutDocument{Document: d}) {
+				return
+			}
 		}
 	}
 }
@@ -197,142 +194,13 @@ type restorer struct {
 }
 
 func (b *restorer) add(r Record) error {
-	if m, ok := r.(*MetaRecord); ok {
-		if b.n != 0 || m == nil {
-			return fmt.Errorf("the meta record must come first and only once: %w", ErrOrder)
-		}
-		b.meta = m
-		b.s.index = m.Index
-		b.s.at = m.At
-		b.s.leaseAt = m.LeaseAt
-		b.s.level = m.Level
-		return nil
-	}
-	if b.meta == nil {
+	if meta, _ := r.(*MetaRecord); b.meta == nil && meta == nil {
 		return fmt.Errorf("the meta record must come first: %w", ErrOrder)
 	}
-	if a, ok := r.(*AuditRecord); ok {
-		return b.addAuditRecord(a)
+	if err := checkNotNil(r); err != nil {
+		return err
 	}
-	switch r := r.(type) {
-	case *PutDocument:
-		return b.s.putDocument(r)
-	case *PutMitigation:
-		return b.addMitigation(r)
-	case *PutQualification:
-		return b.s.putQualification(r)
-	case *PutQualificationRun:
-		return b.s.putQualificationRun(r)
-	case *PutDetectionMode:
-		return b.s.putDetectionMode(r)
-	case *PutLegacyConfidence:
-		return b.s.putLegacyConfidence(r)
-	case *RouteRecord:
-		return b.addRoute(r)
-	case *PutAttack:
-		if r == nil {
-			return fmt.Errorf("empty attack record: %w", ErrBadChange)
-		}
-		a := r.Attack
-		b.s.putAttack(&a)
-		return nil
-	case *PutResult:
-		if r == nil || r.Result.RequestID == "" {
-			return fmt.Errorf("result without a request id: %w", ErrBadChange)
-		}
-		res := r.Result
-		b.s.putResult(&res)
-		return nil
-	}
-	return b.addControlRecord(r)
-}
-
-// addControlRecord restores the record types that add does not handle itself, such as the freeze,
-// quarantines, approval requests, tokens, members and link data.
-func (b *restorer) addControlRecord(r Record) error {
-	switch r := r.(type) {
-	case *PutFreeze:
-		if r == nil {
-			return fmt.Errorf("empty freeze record: %w", ErrBadChange)
-		}
-		f := r.Freeze
-		b.s.freeze = &f
-		return nil
-	case *PutQuarantine:
-		if r == nil {
-			return fmt.Errorf("empty quarantine record: %w", ErrBadChange)
-		}
-		return b.s.putQuarantine(r.Quarantine)
-	case *PutOrder:
-		if r == nil {
-			return fmt.Errorf("empty approval request record: %w", ErrBadChange)
-		}
-		o := r.Order
-		return b.s.putRequest(&o)
-	case *PutToken:
-		if r == nil {
-			return fmt.Errorf("empty token record: %w", ErrBadChange)
-		}
-		t := r.Token
-		return b.s.putToken(&t)
-	case *PutMember:
-		if r == nil || r.Member.Name == "" {
-			return fmt.Errorf("member without a name: %w", ErrBadChange)
-		}
-		m := r.Member
-		b.s.members.Set([]byte(m.Name), &m)
-		return nil
-	case *PutQuarantinedRule:
-		if r == nil {
-			return fmt.Errorf("empty rule quarantine record: %w", ErrBadChange)
-		}
-		u := r.Rule
-		return b.s.putQuarantinedRule(&u)
-	case *PutScrubberStatus:
-		return b.s.putScrubberStatus(r)
-	case *PutException:
-		return b.s.putException(r)
-	case *PutMailedAlert:
-		return b.s.putMailedAlert(r)
-	case *RevokeCertificate:
-		return b.s.revokeCertificate(r)
-	case *RevokeSignIns:
-		if r == nil {
-			return fmt.Errorf("empty sign-in revocation record: %w", ErrBadChange)
-		}
-		return b.s.putRevokedSignIns(r)
-	case *PutLinks, *PutLinkPlan, *PutLinkBlock, *PutLetter:
-		if c, ok := r.(Change); ok {
-			return b.s.applyLinkChange(c)
-		}
-	}
-	return fmt.Errorf("record of type %T: %w", r, ErrUnknownChange)
-}
-
-func (b *restorer) addMitigation(r *PutMitigation) error {
-	if r == nil || r.Mitigation == nil {
-		return fmt.Errorf("empty mitigation record: %w", ErrBadChange)
-	}
-	if b.routes > 0 {
-		return fmt.Errorf("mitigation record after route records: %w", ErrOrder)
-	}
-	m := *r.Mitigation
-	return b.s.putMitigation(&m)
-}
-
-func (b *restorer) addRoute(r *RouteRecord) error {
-	if r == nil {
-		return fmt.Errorf("empty route record: %w", ErrBadChange)
-	}
-	old, ok := b.s.routes.Get([]byte(r.Key))
-	if !ok {
-		return fmt.Errorf("no mitigation has the route %q: %w", r.Key, ErrIncomplete)
-	}
-	next := *old
-	next.changed = r.Changed
-	b.s.routes.Set([]byte(r.Key), &next)
-	b.routes++
-	return nil
+	return r.restoreTo(b)
 }
 
 // verifyAndSetNextIDs verifies that the restored records are complete, and sets the next IDs from

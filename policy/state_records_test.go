@@ -51,7 +51,6 @@ func TestRestoreRejectsInvalidRecords(t *testing.T) {
 		{"mitigation after a route", func(rs []Record) []Record { rs[4], rs[5] = rs[5], rs[4]; return rs }, nil, ErrOrder},
 		{"unknown route", at(5, &RouteRecord{Key: "\x01\x03"}), nil, ErrIncomplete},
 		{"route that became something else", at(5, &PutAttack{record.Attack{Source: "x"}}), nil, ErrIncomplete},
-		{"unknown record", at(6, &unknownRecord{}), nil, ErrUnknownChange},
 		{"nil record", at(6, nil), nil, ErrUnknownChange},
 		{"nil meta", at(0, (*MetaRecord)(nil)), nil, ErrOrder},
 		{"nil document", at(1, (*PutDocument)(nil)), nil, ErrBadChange},
@@ -96,8 +95,6 @@ func TestRestoreKeepsNextMitigationID(t *testing.T) {
 	}
 	assertEqual(t, "NextID", s.NextID(), record.MitigationID(50))
 }
-
-type unknownRecord struct{ MetaRecord }
 
 // TestRecordsYieldsMetaAndRouteRecords checks the number of snapshot records of a small State, and
 // the contents of its meta record and its route record.

@@ -136,7 +136,8 @@ func (s *State) recountTableEntries() {
 	for m := range s.active.Values() {
 		s.addSourceEntries(m, -1)
 	}
-	s.pricedProfiles, s.entries = priced, table.New[int]()
+	s.pricedProfiles = priced
+	s.entries = table.Table[int]{}
 	for r := range s.routes.Values() {
 		s.updateEntryCounts(r, 1)
 	}

@@ -36,9 +36,21 @@ type EndQuarantinedRule struct {
 	Key    flowspec.Key
 }
 
-func (*PutQuarantinedRule) isChange() {}
-func (*PutQuarantinedRule) isRecord() {}
-func (*EndQuarantinedRule) isChange() {}
+func (c *PutQuarantinedRule) applyTo(s *State, e Entry) error {
+	u := c.Rule
+	u.Since, u.By = s.at, e.By
+	return s.putQuarantinedRule(&u)
+}
+
+func (c *PutQuarantinedRule) restoreTo(b *restorer) error {
+	u := c.Rule
+	return b.s.putQuarantinedRule(&u)
+}
+
+func (c *EndQuarantinedRule) applyTo(s *State, _ Entry) error {
+	s.quarantinedRules.Remove(quarantinedRuleKey(c.Router, c.Key))
+	return nil
+}
 
 func (c *PutQuarantinedRule) auditObject() string { return "Router/" + c.Rule.Router }
 func (c *EndQuarantinedRule) auditObject() string { return "Router/" + c.Router }
@@ -78,26 +90,6 @@ func (s *State) putQuarantinedRule(u *QuarantinedRule) error {
 	}
 	s.quarantinedRules.Set(quarantinedRuleKey(u.Router, u.Key), u)
 	return nil
-}
-
-// applyRuleQuarantineChange applies a PutQuarantinedRule or an EndQuarantinedRule.
-func (s *State) applyRuleQuarantineChange(c Change, e Entry) error {
-	switch c := c.(type) {
-	case *PutQuarantinedRule:
-		if c == nil {
-			return fmt.Errorf("cannot quarantine a rule: %w", ErrBadChange)
-		}
-		u := c.Rule
-		u.Since, u.By = s.at, e.By
-		return s.putQuarantinedRule(&u)
-	case *EndQuarantinedRule:
-		if c == nil {
-			return fmt.Errorf("cannot release a rule: %w", ErrBadChange)
-		}
-		s.quarantinedRules.Remove(quarantinedRuleKey(c.Router, c.Key))
-		return nil
-	}
-	return fmt.Errorf("cannot apply change of type %T: %w", c, ErrUnknownChange)
 }
 
 // pruneQuarantinedRules removes the rule quarantines that have expired, or whose route or router no

@@ -23,12 +23,7 @@ type startRates struct {
 }
 
 func newStartRates() startRates {
-	return startRates{minute: newStartCounts(shortRateWindow), hour: newStartCounts(longRateWindow)}
-}
-
-func (p *startRates) commit() {
-	p.minute.commit()
-	p.hour.commit()
+	return startRates{minute: startCounts{span: shortRateWindow}, hour: startCounts{span: longRateWindow}}
 }
 
 // update adds the start and the escalations of m to the counts if d is 1, and removes them if d is
@@ -154,15 +149,6 @@ type startCounts struct {
 	span   time.Duration
 	byTime table.Table[*policyStart] // keyed by time, then mitigation ID
 	counts table.Table[int]
-}
-
-func newStartCounts(span time.Duration) startCounts {
-	return startCounts{span: span, byTime: table.New[*policyStart](), counts: table.New[int]()}
-}
-
-func (w *startCounts) commit() {
-	w.byTime.Commit()
-	w.counts.Commit()
 }
 
 // update adds a start or escalation to the window if d is positive, and removes it if d is

@@ -97,8 +97,6 @@ func withoutError(rs iter.Seq[Record]) iter.Seq2[Record, error] {
 	}
 }
 
-type unknownChange struct{ PutLease }
-
 // TestApplyRejectsInvalidChanges checks that State.Apply returns the right error and the unmodified
 // old State for an entry that is out of order or contains an invalid change.
 func TestApplyRejectsInvalidChanges(t *testing.T) {
@@ -115,7 +113,6 @@ func TestApplyRejectsInvalidChanges(t *testing.T) {
 		{"index 0", 0, &PutLease{}, ErrOrder},
 		{"lower index", 4, &PutLease{}, ErrOrder},
 		{"nil change", 6, nil, ErrUnknownChange},
-		{"unknown change", 6, &unknownChange{}, ErrUnknownChange},
 		{"nil put", 6, (*PutDocument)(nil), ErrBadChange},
 		{"nil delete", 6, (*DeleteDocument)(nil), ErrBadChange},
 		{"nil put of a mitigation", 6, (*PutMitigation)(nil), ErrBadChange},

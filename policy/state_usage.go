@@ -16,8 +16,6 @@ import (
 // in State.
 type budgetUsage struct{ counts table.Table[int] }
 
-func newBudgetUsage() budgetUsage { return budgetUsage{counts: table.New[int]()} }
-
 const (
 	allRulesKey            = "r"
 	detectorMitigationsKey = "d" // key for all detectors' mitigations

@@ -110,19 +110,7 @@ type protectedEntry struct {
 // protected.
 func New() Inventory {
 	inv := Inventory{
-		customers:           table.New[*Customer](),
-		blocks:              table.New[*ProtectedBlock](),
-		routers:             table.New[*Router](),
-		policies:            table.New[*Policy](),
-		safeguards:          table.New[*Safeguards](),
-		detectors:           table.New[*Detector](),
-		upstreams:           table.New[*Upstream](),
-		scrubbers:           table.New[*Scrubber](),
-		profiles:            table.New[*Profile](),
-		networks:            table.New[*Network](),
 		builtInProfiles:     newBuiltInProfileTable(),
-		derivedProfiles:     table.New[*profile.Profile](),
-		byPriority:          table.New[*Policy](),
 		official:            opaque.NewMap[*officialEntry](),
 		protected:           opaque.NewMap[*protectedEntry](),
 		effectiveSafeguards: DefaultSafeguards(),

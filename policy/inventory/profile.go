@@ -87,7 +87,7 @@ func (c *documentValidator) validateFeatures(field string, list []profile.Featur
 // newBuiltInProfileTable returns the built-in profiles, keyed by name. Building them is expensive,
 // so New calls it once per inventory.
 func newBuiltInProfileTable() table.Table[*profile.Profile] {
-	all := table.New[*profile.Profile]()
+	var all table.Table[*profile.Profile]
 	for _, p := range profile.All() {
 		all.Set([]byte(p.Name), p)
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // Table is a persistent ordered map, implemented as a B+tree that copies the nodes on the path to a
-// change. Copying the struct after Commit yields an independent snapshot.
+// change. Copying the struct after Commit yields an independent snapshot. The zero value is empty.
 //
 // Between its first change and Commit, a table belongs to a single writer, which modifies the nodes
 // that it has already copied in place. A published policy.State has no uncommitted changes. Resume
@@ -35,9 +35,6 @@ type node[V any] struct {
 	values   []V        // set in leaves
 	children []*node[V] // set in inner nodes
 }
-
-// New returns an empty table.
-func New[V any]() Table[V] { return Table[V]{} }
 
 // Commit ends a series of in-place changes. Later changes copy the nodes again, so the current
 // version may be shared.

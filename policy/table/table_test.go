@@ -22,7 +22,7 @@ type tableTwin struct {
 func TestPropertyTableEqualsMap(t *testing.T) {
 	for seed := range uint64(40) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
-		now := tableTwin{table: New[int](), entries: map[string]int{}}
+		now := tableTwin{entries: map[string]int{}}
 		var before []tableTwin
 		// Each seed chooses the size of the key space, and whether keys are mostly added in
 		// ascending order and removed from the front.
@@ -208,7 +208,7 @@ func checkNode(t *testing.T, n *node[int], from, to []byte) int {
 // TestRemoveMergesSparseNodes checks that a table has few nodes left after all but every thousandth
 // entry are removed.
 func TestRemoveMergesSparseNodes(t *testing.T) {
-	tab := New[int]()
+	var tab Table[int]
 	for i := range 100_000 {
 		tab.Set(NumberKey(uint64(i)), i)
 	}
