@@ -163,9 +163,16 @@ func (p *Pool) Sum(ctx context.Context, q flow.SumQuery) (*flow.SumResult, error
 	return queryAny(ctx, p, isHourly(&q), func(ctx context.Context, s *Store) (*flow.SumResult, error) { return s.Sum(ctx, q) })
 }
 
-// Sample implements flow.Sampler.
+// Sample implements flow.Sampler. It lists the routers that export only to other collectors as silent,
+// so that no caller takes a part of the traffic for the whole.
 func (p *Pool) Sample(ctx context.Context, q flow.SampleQuery) (*flow.Samples, error) {
-	return queryAny(ctx, p, false, func(ctx context.Context, s *Store) (*flow.Samples, error) { return s.Sample(ctx, q) })
+	return queryAny(ctx, p, false, func(ctx context.Context, s *Store) (*flow.Samples, error) {
+		samples, err := s.Sample(ctx, q)
+		if err == nil {
+			samples.Silent = append(samples.Silent, p.routersMissingAt(s)...)
+		}
+		return samples, err
+	})
 }
 
 // Coverage implements flow.Live.

@@ -199,6 +199,25 @@ func TestPoolWithDividedRouters(t *testing.T) {
 	}
 }
 
+// TestPoolMarksSamplesOfDividedCollector checks that samples count as incomplete unless their collector
+// has all routers. See newPoolOf for the names.
+func TestPoolMarksSamplesOfDividedCollector(t *testing.T) {
+	_, q := collectorWithFlow(t, "any", noon)
+	for _, row := range []struct{ collectors, silent []string }{
+		{[]string{"ab", "ba"}, nil},
+		{[]string{"ab", "abc"}, nil},
+		{[]string{"ab", "?abx"}, nil},
+		{[]string{"a", "bc"}, []string{"b", "c"}},
+	} {
+		p, _ := newPoolOf(t, func(h http.Handler) http.Handler { return h }, row.collectors...)
+		answerer(t, p) // The first response reveals which collector is behind the URL.
+		got, err := p.Sample(t.Context(), q)
+		if err != nil || !slices.Equal(got.Silent, row.silent) {
+			t.Errorf("%q: Sample() = %v, %v; want the silent exporters %q", row.collectors, got, err, row.silent)
+		}
+	}
+}
+
 // TestPoolOffersEveryBaselineButPrefersConfigured checks that Learned waits for the collector in the
 // config file although another is faster, and that Learners offers the baselines of both.
 func TestPoolOffersEveryBaselineButPrefersConfigured(t *testing.T) {

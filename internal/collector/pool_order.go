@@ -69,17 +69,11 @@ func (p *Pool) candidates(withAttached bool) (all []candidate, leftOut error) {
 // lacks any of their routers cannot, because it would understate attacks. The error names the first
 // such collector.
 func (p *Pool) substitutes() (stores []*Store, leftOut error) {
-	if p.cfg.Trusts == nil {
-		return nil, nil
-	}
-	p.mu.Lock()
-	attached := slices.Clone(p.attached)
-	p.mu.Unlock()
 	configured := idsOf(p.configured)
-	for _, s := range attached {
+	for _, s := range p.trustedAttached() {
 		// A collector that works at its URL need not be asked twice.
 		duplicate := slices.ContainsFunc(p.configured, func(c *Store) bool { return c.id() == s.id() && !p.failedRecently(c) })
-		if duplicate || !p.cfg.Trusts(s.id()) {
+		if duplicate {
 			continue
 		}
 		if _, lacks := p.cfg.Assess(s.id(), configured); len(lacks) == 0 {
@@ -89,6 +83,23 @@ func (p *Pool) substitutes() (stores []*Store, leftOut error) {
 		}
 	}
 	return stores, leftOut
+}
+
+// routersMissingAt returns the routers that export to another trusted collector, but not to s.
+func (p *Pool) routersMissingAt(s *Store) []string {
+	_, lacks := p.cfg.Assess(s.id(), idsOf(slices.Concat(p.configured, p.trustedAttached())))
+	return lacks
+}
+
+// trustedAttached returns the attached collectors that may answer queries.
+func (p *Pool) trustedAttached() []*Store {
+	if p.cfg.Trusts == nil {
+		return nil
+	}
+	p.mu.Lock()
+	attached := slices.Clone(p.attached)
+	p.mu.Unlock()
+	return slices.DeleteFunc(attached, func(s *Store) bool { return !p.cfg.Trusts(s.id()) })
 }
 
 func idsOf(stores []*Store) (ids []string) {

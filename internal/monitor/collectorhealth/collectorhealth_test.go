@@ -468,3 +468,13 @@ func TestCollectorLacksOnlyRoutersOfNamedCollectors(t *testing.T) {
 		t.Errorf("Trusts() = %t for a collector that has reported, and %t for one that has not; want true and false", r.Trusts(s, "flows/a"), r.Trusts(s, "other/a"))
 	}
 }
+
+func TestDividedRoutersPage(t *testing.T) {
+	r := New(newClock().now)
+	for i, name := range []string{"a", "b"} {
+		c := healthyCollector(name)
+		c.Exporters = c.GetExporters()[i : i+1]
+		mustReport(t, r, c)
+	}
+	wantSummary(t, r, Lost, "exporters_divided page", "exporters_divided page")
+}

@@ -63,21 +63,36 @@ func exportersUnknownAt(c, other *pb.Collector) []string {
 	})
 }
 
-// checkDivision records a problem if routers export to another working collector, but not to c.
+// checkDivision records a problem if routers export to another working collector, but not to c. It
+// pages unless some collector has all routers, because no detector then sees a whole attack.
 func (j *evaluation) checkDivision(c *evaluatedCollector) {
 	// A new collector needs time to hear from all routers, and checkCollector reports one without any.
 	if c.GetState() != working || ageAtLastReport(c.Collector, nil) < silentAfter || len(c.GetExporters()) == 0 {
 		return
 	}
+	other, unknown := j.findFurtherRouters(c)
+	if other == nil {
+		return
+	}
+	covered := slices.ContainsFunc(j.collectors, func(one *evaluatedCollector) bool {
+		further, _ := j.findFurtherRouters(one)
+		return one.GetState() == working && further == nil
+	})
+	text := fmt.Sprintf("collector %s lacks the flows that collector %s receives from %s", c.GetName(), other.GetName(), reason.List(unknown, strings.Clone))
+	j.addProblem(ExportersDivided, covered, c, nil, text,
+		"It can miss an overload, and understates attacks. Export from every router to every collector, from the same address.")
+}
+
+// findFurtherRouters returns a working collector with routers that c has never heard from, and these
+// routers. It returns nil if there is none.
+func (j *evaluation) findFurtherRouters(c *evaluatedCollector) (*evaluatedCollector, []string) {
 	for _, other := range j.collectors {
 		if other == c || other.GetState() != working {
 			continue
 		}
 		if unknown := exportersUnknownAt(c.Collector, other.Collector); len(unknown) > 0 {
-			text := fmt.Sprintf("collector %s lacks the flows that collector %s receives from %s", c.GetName(), other.GetName(), reason.List(unknown, strings.Clone))
-			j.addProblem(ExportersDivided, true, c, nil, text,
-				"It can miss an overload, and understates attacks. Export from every router to every collector, from the same address.")
-			return
+			return other, unknown
 		}
 	}
+	return nil, nil
 }
