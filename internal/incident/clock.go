@@ -1,6 +1,7 @@
 package incident
 
 import (
+	"cmp"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -36,6 +37,28 @@ func (store *Store) localTime(logged time.Time) time.Time {
 	return logged.Add(-store.logLead())
 }
 
+// LogLeads tells how far the clock of the raft log was ahead of the wall clock when the times First
+// and Last of a report were read.
+type LogLeads struct{ First, Last time.Duration }
+
+// firstInLog returns the time of the report's first signal on the clock of the raft log.
+func (a *SignalRecord) firstInLog() time.Time { return a.First.Add(a.LogLead.First) }
+
+// lastInLog returns the time of the report's last signal on the clock of the raft log.
+func (a *SignalRecord) lastInLog() time.Time { return a.Last.Add(a.LogLead.Last) }
+
+// withLogLead returns a report from the leader, whose times are already on this node's clock, with this
+// node's LogLead.
+func (a *SignalRecord) withLogLead(lead time.Duration) *SignalRecord {
+	leads := LogLeads{lead, lead}
+	if a.LogLead == leads {
+		return a
+	}
+	out := *a
+	out.LogLead = leads
+	return &out
+}
+
 // An incident's times never run backwards, because the merge of two copies prefers the one with the
 // later end. If the wall clock is set back, or a new leader's clock is behind, the incident continues on
 // the clock on which it began.
@@ -51,6 +74,21 @@ func (r *incidentRecord) markActive(now time.Time) {
 		r.clockAhead = until.Sub(now) + max(now.Sub(r.lastActive), 0)
 	}
 	r.lastActive = now
+}
+
+// recordLogTime records the time of the incident's last activity on the clock of the raft log. A node
+// that loads the incident later can then tell its age, even if a wrong clock has dated it.
+func (r *incidentRecord) recordLogTime(logged time.Time) {
+	r.overview.LastActiveInLog = nil
+	if logged.Sub(r.recordedUntil()).Abs() > skew.Tolerance {
+		r.overview.LastActiveInLog = timestamppb.New(logged)
+	}
+}
+
+// lastActiveInLog returns the time at which a saved incident was last active, on the clock of the raft
+// log.
+func lastActiveInLog(in *pb.Incident) time.Time {
+	return cmp.Or(in.GetLastActiveInLog(), in.GetEnded()).AsTime()
 }
 
 // catchUpWith moves the clock of an ongoing incident forward if another copy has reached the time t.

@@ -16,6 +16,7 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -27,13 +28,14 @@ type skewedNodes struct {
 	off    [2]time.Duration
 	stores [2]*incident.Store
 	leader int
+	source string // the detector that reports
 	seq    uint64
 	saved  *pb.HistoryEntry // the merge of all versions of the incident that either node has saved
 }
 
 func newSkewedNodes(t *testing.T, off [2]time.Duration) *skewedNodes {
 	t.Helper()
-	c := &skewedNodes{t: t, now: time.Now(), off: off}
+	c := &skewedNodes{t: t, now: time.Now(), off: off, source: "d"}
 	c.raft = apitest.NewCluster(c.now.UTC(), controller.Member{ID: "n"})
 	for i := range c.stores {
 		c.stores[i] = incident.New(incident.Config{LogLead: func() time.Duration { return -c.off[i] }})
@@ -63,10 +65,10 @@ func (c *skewedNodes) signal(vector attack.Vector, kind attack.SignalKind) {
 	c.t.Helper()
 	c.seq++
 	s := attack.Signal{
-		Source: "d", AttackID: attack.BuiltInPrefix + string(vector), Seq: c.seq, Kind: kind, Confidence: 1, BitsPerSecond: 1e9, Vector: vector,
+		Source: c.source, AttackID: attack.BuiltInPrefix + string(vector), Seq: c.seq, Kind: kind, Confidence: 1, BitsPerSecond: 1e9, Vector: vector,
 		Targets: incident.ParsePrefixes([]string{"203.0.113.1/32"}),
 	}
-	verdicts, err := c.raft.Node("n").Report(c.t.Context(), "detector/d", []attack.Signal{s})
+	verdicts, err := c.raft.Node("n").Report(c.t.Context(), record.Principal("detector/"+c.source), []attack.Signal{s})
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -185,19 +187,75 @@ func TestIncidentOfSlowLeaderContinuesAfterRestart(t *testing.T) {
 	}
 }
 
-// TestUnmitigatedIncidentOfSlowLeaderContinuesAfterRestart checks the same for an attack without a
-// mitigation, whose incident seems to have ended an hour ago.
-func TestUnmitigatedIncidentOfSlowLeaderContinuesAfterRestart(t *testing.T) {
-	c := newSkewedNodes(t, [2]time.Duration{-time.Hour, 0})
-	c.signal(attack.VectorSYNFlood, attack.SignalStart)
-	c.run()
-	restarted := incident.New(incident.Config{})
-	restarted.MergeSavedEntry(c.saved, c.clock(1))
-	restarted.Tick(c.raft.State(), true, c.clock(1))
-	c.stores[1], c.leader = restarted, 1
-	c.signal(attack.VectorSYNFlood, attack.SignalUpdate)
-	restarted.Tick(c.raft.State(), true, c.clock(1))
-	if got, want := onlyIncident(t, restarted).GetId(), c.saved.GetIncident().GetId(); got != want {
-		t.Errorf("the restarted node has the incident %s, want %s", got, want)
+// TestUnmitigatedIncidentContinuesAfterRestart checks the same for an attack without a mitigation. It
+// continues its incident if the same collector reports it, or if the nodes were down only briefly.
+func TestUnmitigatedIncidentContinuesAfterRestart(t *testing.T) {
+	for _, row := range []struct {
+		name      string
+		off, down time.Duration
+		source    string
+		continues bool
+	}{
+		{"the same collector after an hour", 0, time.Hour, "d", true},
+		{"another collector after an hour", 0, time.Hour, "e", false},
+		{"another collector, and a slow first leader", -time.Hour, 0, "e", true},
+		{"another collector after an hour, and a slow first leader", -time.Hour, time.Hour, "e", false},
+	} {
+		c := newSkewedNodes(t, [2]time.Duration{row.off, 0})
+		c.signal(attack.VectorSYNFlood, attack.SignalStart)
+		c.run()
+		c.now = c.now.Add(row.down)
+		c.raft.Advance(row.down)
+		restarted := incident.New(incident.Config{})
+		restarted.MergeSavedEntry(c.saved, c.clock(1))
+		restarted.Tick(c.raft.State(), true, c.clock(1))
+		c.stores[1] = restarted
+		c.leader = 1
+		c.source = row.source
+		c.signal(attack.VectorSYNFlood, attack.SignalUpdate)
+		restarted.Tick(c.raft.State(), true, c.clock(1))
+		got, first := onlyIncident(t, restarted).GetId(), c.saved.GetIncident().GetId()
+		if (got == first) != row.continues {
+			t.Errorf("%s: the restarted node has the incident %s after %s, want the same = %t", row.name, got, first, row.continues)
+		}
+	}
+}
+
+// TestOlderManualRuleDoesNotCountDespiteWrongClock checks that both nodes tell a rule for other traffic
+// from a response to an attack, whatever their clocks show.
+func TestOlderManualRuleDoesNotCountDespiteWrongClock(t *testing.T) {
+	match, err := flowspec.ParseMatch("ipv4 proto udp dport 53")
+	if err != nil {
+		t.Fatal(err)
+	}
+	rule := &decide.StartRequest{
+		Targets: incident.ParsePrefixes([]string{"203.0.113.1/32"}), Vector: attack.VectorUDPFlood, Match: match,
+		Action: attack.Action{Kind: attack.Discard}, AtOnce: "test",
+	}
+	for _, off := range []time.Duration{0, time.Hour, -time.Hour} {
+		for _, isResponse := range []bool{false, true} {
+			c := newSkewedNodes(t, [2]time.Duration{off, -off})
+			if !isResponse {
+				c.write(rule)
+				c.run()
+			}
+			c.signal(attack.VectorUDPFlood, attack.SignalStart)
+			c.run()
+			if isResponse {
+				c.write(rule)
+			}
+			s := c.raft.State()
+			shared := *c.stores[0].Attacks(s, c.clock(0))[0]
+			shared.First = shared.First.Round(0).Add(-2 * off)
+			shared.Last = shared.Last.Round(0).Add(-2 * off)
+			shared.LogLead = incident.LogLeads{}
+			c.stores[1].Apply(s, incident.Update{From: "leader", At: c.clock(1), Attacks: []*incident.SignalRecord{&shared}})
+			for i, store := range c.stores {
+				got := store.Status(s, store.Attacks(s, c.clock(i))[0]).Mitigation
+				if (got != 0) != isResponse {
+					t.Errorf("node %d with a clock that is off by %v: mitigation %d, want one = %t", i, c.off[i], got, isResponse)
+				}
+			}
+		}
 	}
 }

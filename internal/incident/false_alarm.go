@@ -25,7 +25,8 @@ func UnrecordedFalseAlarms(s *policy.State, in *pb.Incident) []*record.Mitigatio
 		if !ok || !m.FalseAlarm || slices.Contains(in.GetFalseAlarms(), id) {
 			continue
 		}
-		reusedAfterRestore := string(m.Customer) != in.GetCustomer() || in.GetEnded() != nil && m.Created.Sub(in.GetEnded().AsTime()) > Step
+		createdLater := in.GetEnded() != nil && m.Created.Sub(lastActiveInLog(in)) > Step
+		reusedAfterRestore := string(m.Customer) != in.GetCustomer() || createdLater
 		if !reusedAfterRestore {
 			out = append(out, m)
 		}

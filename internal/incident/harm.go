@@ -86,10 +86,11 @@ func (store *Store) trackedAttacks(s *policy.State, customer inventory.CustomerI
 		if !selected || len(targets) == 0 || slices.ContainsFunc(rows, func(row MergedAttack) bool { return impact.Overlap(row.Targets, targets) }) {
 			continue
 		}
+		lead := store.logLead()
 		report := &SignalRecord{
 			Key: Key{harmCheckDetector, h.GetCustomer()}, First: h.GetSince().AsTime(), Last: now, Vector: attack.VectorUnknown,
 			Targets: targets, TargetCount: 1, Customer: inventory.CustomerID(h.GetCustomer()), Explanation: h.GetText(),
-			Peak: h.GetUnusualBitsPerSecond(),
+			Peak: h.GetUnusualBitsPerSecond(), LogLead: LogLeads{lead, lead},
 		}
 		if targets[0].IsSingleIP() {
 			_, report.Link = findOwner(s, targets)

@@ -168,8 +168,8 @@ type incidentSet struct {
 	markedByVictim map[incidentKey][]*incidentRecord
 	// retired holds the incidents that were removed from the map open but have not been saved yet.
 	retired []*incidentRecord
-	// dormant holds saved incidents that were interrupted long ago. Each tick loads those whose
-	// mitigation is still active.
+	// dormant holds saved incidents that were interrupted long ago. Each tick loads those that
+	// continue.
 	dormant     []*pb.Incident
 	groupLeader *pb.Incident // groupLeader is the first incident of the latest group.
 	lastTick    time.Time

@@ -56,7 +56,7 @@ func (a *SignalRecord) findManualMitigation(s *policy.State) *record.Mitigation 
 // than the report may have further conditions. An older rule was written for other traffic, and
 // counts only if it matches all packets that fit the description.
 func (a *SignalRecord) isMatchedBy(m *record.Mitigation) bool {
-	isResponse := !m.Created.Before(a.First)
+	isResponse := !m.Created.Before(a.firstInLog())
 	described := a.describedTraffic()
 	for _, traffic := range described {
 		rules := slices.Clone(m.AttackMatches())
@@ -82,7 +82,7 @@ func (row *MergedAttack) isUnaffectedBy(m *record.Mitigation) bool {
 		overlaps := slices.ContainsFunc(described, func(traffic flowspec.Match) bool {
 			return slices.ContainsFunc(rules, func(rule flowspec.Match) bool { return !rule.Disjoint(traffic) })
 		})
-		isResponse := !m.Created.Before(a.First)
+		isResponse := !m.Created.Before(a.firstInLog())
 		if len(described) == 0 || overlaps && (isResponse || a.isMatchedBy(m)) {
 			return false
 		}

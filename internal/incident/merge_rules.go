@@ -32,7 +32,7 @@ func incidentMergeRules() []mergeRule[*pb.Incident] {
 		preferLeast[m]("first_reported"),
 		preferLeast[m]("mitigated"),
 		preferGreatest[m]("ended state why_code why need bits_per_second observe_mode infrastructure customer_name " +
-			"status assessment quiet_since paged_for back undelivered upstream circuit page_hold worst_attack_unmitigated"),
+			"status assessment quiet_since paged_for back undelivered upstream circuit page_hold worst_attack_unmitigated last_active_in_log"),
 		{"harmed_for unknown_for", mergeHarmDurations},
 		{"harm_periods", mergeHarmPeriods},
 		preferGreatest[m]("cut_off"),

@@ -28,6 +28,7 @@ func (t *tickPass) updateIncident(r *incidentRecord, a *incidentActivity) {
 	in := r.overview
 	a.elapsed = t.bridgeLeaderChange(r, a)
 	r.markActive(t.now)
+	r.recordLogTime(t.store.LogTime(t.now))
 	if in.GetEnded() != nil && !r.interrupted {
 		r.logEvent(&pb.IncidentEvent{At: timestamppb.New(r.recordedUntil()), What: "resumed", Text: "the incident resumed"})
 		r.activeSince = t.now

@@ -146,7 +146,7 @@ func (out *Status) isOutrun(s *policy.State, a *SignalRecord) bool {
 		return false
 	}
 	for m := range s.ActiveOf(a.Customer) {
-		byOperator := m.Policy == "" && m.Created.After(a.First.Add(-operatorRuleAge))
+		byOperator := m.Policy == "" && m.Created.After(a.firstInLog().Add(-operatorRuleAge))
 		if (byOperator || m.Action.Upstreams != "") && impact.Overlap(m.Targets, a.Targets) {
 			return false
 		}
@@ -256,7 +256,7 @@ func (a *SignalRecord) upstreamState(s *policy.State, m *record.Mitigation) (Sta
 	case partialProvider != "":
 		return Unproven, reason.Reason{Code: PartCode, Text: fmt.Sprintf("M%d asks %s to discard the traffic, "+
 			"but %s discards only part of it", m.ID, names, partialProvider)}
-	case !a.ReportedEnded && a.Last.After(requestedAt.Add(reconnectGrace)):
+	case !a.ReportedEnded && a.lastInLog().After(requestedAt.Add(reconnectGrace)):
 		return Unproven, reason.Reason{Code: UnprovenCode, Text: fmt.Sprintf("M%d asks %s to discard the traffic, "+
 			"but the attack is still reported", m.ID, names)}
 	}
@@ -345,7 +345,7 @@ func (a *SignalRecord) statusFromPolicyState(s *policy.State) Status {
 	switch m.End {
 	case record.EndExpired:
 		out.State = Open
-		if a.Last.Before(m.EndedAt.Add(-ReportValidity)) && !attack.IsBan(a.ID) {
+		if a.lastInLog().Before(m.EndedAt.Add(-ReportValidity)) && !attack.IsBan(a.ID) {
 			out.State = Gone
 		}
 	case record.EndNothingLeft, record.EndNotApproved:

@@ -63,6 +63,7 @@ type SignalRecord struct {
 	// has no fresh samples.
 	Measured    time.Time
 	First, Last time.Time // times of the first and last signal
+	LogLead     LogLeads  // not sent to followers, which have other clocks
 	Vector      attack.Vector
 	// Bits is the latest reported rate in bits per second, or 0 if none was reported.
 	Bits float64
@@ -204,8 +205,9 @@ func (store *Store) Add(s *policy.State, sig *attack.Signal, v record.Verdict, n
 		}
 		return
 	}
+	lead := store.logLead()
 	a := &SignalRecord{
-		Key: k, First: now, Last: now, Vector: sig.Vector, Bits: sig.BitsPerSecond, Packets: sig.PacketsPerSecond, Peak: sig.BitsPerSecond,
+		Key: k, First: now, Last: now, LogLead: LogLeads{lead, lead}, Vector: sig.Vector, Bits: sig.BitsPerSecond, Packets: sig.PacketsPerSecond, Peak: sig.BitsPerSecond,
 		Targets: slices.Clone(sig.Targets[:min(len(sig.Targets), MaxTargets)]), TargetCount: len(sig.Targets), Verdict: v, Explanation: sig.Explanation,
 		PartOf: sig.PartOf, Confidence: sig.Confidence, Facts: facts,
 	}
@@ -234,12 +236,14 @@ func (store *Store) Add(s *policy.State, sig *attack.Signal, v record.Verdict, n
 	case known && (wasNotEvaluated(v) || nothingToRenew):
 		same := *before
 		same.Last = now
+		same.LogLead.Last = lead
 		if sig.RenewOnly {
 			same.Measured = time.Time{}
 		}
 		a = &same
 	case known:
 		a.First = before.First
+		a.LogLead.First = before.LogLead.First
 		a.Transits = before.Transits
 		a.Peak = max(a.Peak, before.Peak)
 	case wasNotEvaluated(v), nothingToRenew:

@@ -94,9 +94,10 @@ func (store *Store) newTickPass(s *policy.State, now time.Time) *tickPass {
 	return &tickPass{store: store, incidentSet: &store.incidents, state: s, now: now, effects: store.Effects(), active: map[incidentKey]*incidentActivity{}}
 }
 
-// loadDormantIncidents loads the incidents that have outlasted a downtime of the nodes. A node that
-// is catching up with the raft log may not know their mitigations yet, even if it has been elected,
-// so the others are dropped only once it has led for ResumeWithin.
+// loadDormantIncidents loads the incidents that have outlasted a downtime of the nodes, or that only
+// seem old because a slow clock has dated them. A node that is catching up with the raft log may not
+// know their mitigations yet, even if it has been elected, so the others are dropped only once it has
+// led for ResumeWithin.
 func (t *tickPass) loadDormantIncidents(rows []MergedAttack) {
 	if len(t.dormant) == 0 {
 		return
@@ -105,13 +106,18 @@ func (t *tickPass) loadDormantIncidents(rows []MergedAttack) {
 	isReported := func(a *pb.AttackSummary) bool {
 		return reported[Key{a.GetAttack().GetSource(), a.GetAttack().GetAttackId()}]
 	}
+	attacked := map[incidentKey]bool{}
+	for i := range rows {
+		attacked[t.incidentKeyFor(&rows[i])] = true
+	}
 	var waiting []*pb.Incident
 	for _, in := range t.dormant {
 		brief := &pb.Incident{Customer: in.GetCustomer(), Mitigations: in.GetMitigations(), Ended: in.GetEnded()}
 		for _, a := range in.GetAttacks() {
 			brief.Attacks = append(brief.Attacks, &pb.AttackSummary{Attack: a.GetAttack()})
 		}
-		if slices.ContainsFunc(in.GetAttacks(), isReported) || t.hasActiveMitigation(newIncidentRecord(brief)) {
+		resumes := attacked[keyOfRecord(in)] && t.store.LogTime(t.now).Sub(lastActiveInLog(in)) <= ResumeWithin
+		if resumes || slices.ContainsFunc(in.GetAttacks(), isReported) || t.hasActiveMitigation(newIncidentRecord(brief)) {
 			t.load(in)
 		} else if !t.writes || t.now.Sub(t.writesSince) < ResumeWithin {
 			waiting = append(waiting, in)

@@ -82,6 +82,7 @@ func (store *Store) Apply(s *policy.State, update Update) {
 	for _, a := range update.Attacks {
 		store.histories.recordReportedPeak(s, a)
 	}
+	lead := store.logLead()
 	store.mu.Lock()
 	defer store.mu.Unlock()
 	if update.Full {
@@ -99,7 +100,7 @@ func (store *Store) Apply(s *policy.State, update Update) {
 		if _, known := store.attacks[a.Key]; !known {
 			store.evictIfFull()
 		}
-		store.attacks[a.Key] = a
+		store.attacks[a.Key] = a.withLogLead(lead)
 	}
 	for _, k := range update.Ended {
 		delete(store.attacks, k)

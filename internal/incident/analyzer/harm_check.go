@@ -370,7 +370,8 @@ func keepsAllTrafficOffLine(m *record.Mitigation) bool {
 // than long-running manual ones. It may modify the mitigations slice.
 func (h *harmCheck) isAttackBeingMitigated(mitigations []*record.Mitigation, c *suspect) bool {
 	// A manual rule that predates the attack may be meant to block a service.
-	standing := func(m *record.Mitigation) bool { return m.Policy == "" && m.Created.Before(c.since) }
+	since := h.deps.Incidents.LogTime(c.since)
+	standing := func(m *record.Mitigation) bool { return m.Policy == "" && m.Created.Before(since) }
 	attacked := slices.ContainsFunc(h.deps.Incidents.Snapshot(), func(in *pb.Incident) bool {
 		return in.GetCustomer() == string(c.id) && in.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK
 	})

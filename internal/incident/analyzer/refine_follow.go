@@ -162,7 +162,7 @@ func (r *Refiner) expireAttacksAndVictims() {
 	for key, a := range r.attacks {
 		over := now.Sub(a.lastReported) > s.Safeguards().DefaultLifetime
 		if m := mitigationOf(s, key); m != nil {
-			over = m.Phase == record.Over && (over || m.EndedAt.After(a.lastReported))
+			over = m.Phase == record.Over && (over || m.EndedAt.After(r.deps.Incidents.LogTime(a.lastReported)))
 		}
 		idle := a.deciding == 0 && a.repeating == nil
 		if idle && (a.victim == nil || over) {

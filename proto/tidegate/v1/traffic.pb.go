@@ -2473,6 +2473,9 @@ type Incident struct {
 	// The periods in which harmed_for and unknown_for accrued, oldest first. Beyond 32, neighbouring
 	// periods are joined. Older versions recorded none.
 	HarmPeriods []*HarmPeriod `protobuf:"bytes,121,rep,name=harm_periods,json=harmPeriods,proto3" json:"harm_periods,omitempty"`
+	// The time of the incident's last activity on the clock of the cluster's log. It is set only if the
+	// incident's other times are on a clock that differs from that one.
+	LastActiveInLog *timestamppb.Timestamp `protobuf:"bytes,122,opt,name=last_active_in_log,json=lastActiveInLog,proto3" json:"last_active_in_log,omitempty"`
 	// Up to 500 events in chronological order. The first 100 are always kept.
 	Timeline []*IncidentEvent `protobuf:"bytes,30,rep,name=timeline,proto3" json:"timeline,omitempty"`
 	// The combined traffic of all attacks of the incident, excluding baseline traffic.
@@ -2821,6 +2824,13 @@ func (x *Incident) GetCutOff() bool {
 func (x *Incident) GetHarmPeriods() []*HarmPeriod {
 	if x != nil {
 		return x.HarmPeriods
+	}
+	return nil
+}
+
+func (x *Incident) GetLastActiveInLog() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LastActiveInLog
 	}
 	return nil
 }
@@ -4302,7 +4312,7 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\amissing\x18\n" +
 	" \x03(\tR\amissing\x12\x16\n" +
 	"\x06origin\x18< \x01(\tR\x06originB\x18\n" +
-	"\x16_usual_bits_per_second\"\xed\x10\n" +
+	"\x16_usual_bits_per_second\"\xb6\x11\n" +
 	"\bIncident\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12-\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x19.tidegate.v1.IncidentKindR\x04kind\x12\x1a\n" +
@@ -4353,7 +4363,8 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"\tpage_hold\x18p \x01(\x0e2\x15.tidegate.v1.PageHoldR\bpageHold\x128\n" +
 	"\x18worst_attack_unmitigated\x18_ \x01(\bR\x16worstAttackUnmitigated\x12\x17\n" +
 	"\acut_off\x18x \x01(\bR\x06cutOff\x12:\n" +
-	"\fharm_periods\x18y \x03(\v2\x17.tidegate.v1.HarmPeriodR\vharmPeriods\x126\n" +
+	"\fharm_periods\x18y \x03(\v2\x17.tidegate.v1.HarmPeriodR\vharmPeriods\x12G\n" +
+	"\x12last_active_in_log\x18z \x01(\v2\x1a.google.protobuf.TimestampR\x0flastActiveInLog\x126\n" +
 	"\btimeline\x18\x1e \x03(\v2\x1a.tidegate.v1.IncidentEventR\btimeline\x129\n" +
 	"\atraffic\x18\x1f \x01(\v2\x1f.tidegate.v1.GetTrafficResponseR\atraffic\x124\n" +
 	"\aattacks\x18  \x03(\v2\x1a.tidegate.v1.AttackSummaryR\aattacks\x125\n" +
@@ -4630,48 +4641,49 @@ var file_tidegate_v1_traffic_proto_depIdxs = []int32{
 	42, // 63: tidegate.v1.Incident.circuit:type_name -> tidegate.v1.CongestedCircuit
 	43, // 64: tidegate.v1.Incident.page_hold:type_name -> tidegate.v1.PageHold
 	20, // 65: tidegate.v1.Incident.harm_periods:type_name -> tidegate.v1.HarmPeriod
-	21, // 66: tidegate.v1.Incident.timeline:type_name -> tidegate.v1.IncidentEvent
-	13, // 67: tidegate.v1.Incident.traffic:type_name -> tidegate.v1.GetTrafficResponse
-	18, // 68: tidegate.v1.Incident.attacks:type_name -> tidegate.v1.AttackSummary
-	24, // 69: tidegate.v1.Incident.sources:type_name -> tidegate.v1.SampledSources
-	10, // 70: tidegate.v1.Incident.series:type_name -> tidegate.v1.Series
-	35, // 71: tidegate.v1.HarmPeriod.from:type_name -> google.protobuf.Timestamp
-	35, // 72: tidegate.v1.HarmPeriod.until:type_name -> google.protobuf.Timestamp
-	40, // 73: tidegate.v1.HarmPeriod.harmed_for:type_name -> google.protobuf.Duration
-	40, // 74: tidegate.v1.HarmPeriod.unknown_for:type_name -> google.protobuf.Duration
-	35, // 75: tidegate.v1.IncidentEvent.at:type_name -> google.protobuf.Timestamp
-	35, // 76: tidegate.v1.IncidentMark.at:type_name -> google.protobuf.Timestamp
-	3,  // 77: tidegate.v1.Harm.cause:type_name -> tidegate.v1.HarmCause
-	35, // 78: tidegate.v1.Harm.since:type_name -> google.protobuf.Timestamp
-	25, // 79: tidegate.v1.SampledSources.sources:type_name -> tidegate.v1.SampledSource
-	35, // 80: tidegate.v1.SampledSource.first_seen:type_name -> google.protobuf.Timestamp
-	35, // 81: tidegate.v1.SampledSource.last_seen:type_name -> google.protobuf.Timestamp
-	35, // 82: tidegate.v1.ListIncidentsRequest.since:type_name -> google.protobuf.Timestamp
-	35, // 83: tidegate.v1.ListIncidentsRequest.until:type_name -> google.protobuf.Timestamp
-	19, // 84: tidegate.v1.ListIncidentsResponse.incidents:type_name -> tidegate.v1.Incident
-	36, // 85: tidegate.v1.ListIncidentsResponse.read:type_name -> tidegate.v1.ReadInfo
-	19, // 86: tidegate.v1.GetIncidentResponse.incident:type_name -> tidegate.v1.Incident
-	36, // 87: tidegate.v1.GetIncidentResponse.read:type_name -> tidegate.v1.ReadInfo
-	19, // 88: tidegate.v1.MarkIncidentResponse.incident:type_name -> tidegate.v1.Incident
-	35, // 89: tidegate.v1.AttackAction.at:type_name -> google.protobuf.Timestamp
-	34, // 90: tidegate.v1.Breakdown.parts:type_name -> tidegate.v1.TrafficPart
-	4,  // 91: tidegate.v1.TrafficService.ListAttacks:input_type -> tidegate.v1.ListAttacksRequest
-	16, // 92: tidegate.v1.TrafficService.GetAttack:input_type -> tidegate.v1.GetAttackRequest
-	12, // 93: tidegate.v1.TrafficService.GetTraffic:input_type -> tidegate.v1.GetTrafficRequest
-	26, // 94: tidegate.v1.IncidentService.ListIncidents:input_type -> tidegate.v1.ListIncidentsRequest
-	28, // 95: tidegate.v1.IncidentService.GetIncident:input_type -> tidegate.v1.GetIncidentRequest
-	30, // 96: tidegate.v1.IncidentService.MarkIncident:input_type -> tidegate.v1.MarkIncidentRequest
-	5,  // 97: tidegate.v1.TrafficService.ListAttacks:output_type -> tidegate.v1.ListAttacksResponse
-	17, // 98: tidegate.v1.TrafficService.GetAttack:output_type -> tidegate.v1.GetAttackResponse
-	13, // 99: tidegate.v1.TrafficService.GetTraffic:output_type -> tidegate.v1.GetTrafficResponse
-	27, // 100: tidegate.v1.IncidentService.ListIncidents:output_type -> tidegate.v1.ListIncidentsResponse
-	29, // 101: tidegate.v1.IncidentService.GetIncident:output_type -> tidegate.v1.GetIncidentResponse
-	31, // 102: tidegate.v1.IncidentService.MarkIncident:output_type -> tidegate.v1.MarkIncidentResponse
-	97, // [97:103] is the sub-list for method output_type
-	91, // [91:97] is the sub-list for method input_type
-	91, // [91:91] is the sub-list for extension type_name
-	91, // [91:91] is the sub-list for extension extendee
-	0,  // [0:91] is the sub-list for field type_name
+	35, // 66: tidegate.v1.Incident.last_active_in_log:type_name -> google.protobuf.Timestamp
+	21, // 67: tidegate.v1.Incident.timeline:type_name -> tidegate.v1.IncidentEvent
+	13, // 68: tidegate.v1.Incident.traffic:type_name -> tidegate.v1.GetTrafficResponse
+	18, // 69: tidegate.v1.Incident.attacks:type_name -> tidegate.v1.AttackSummary
+	24, // 70: tidegate.v1.Incident.sources:type_name -> tidegate.v1.SampledSources
+	10, // 71: tidegate.v1.Incident.series:type_name -> tidegate.v1.Series
+	35, // 72: tidegate.v1.HarmPeriod.from:type_name -> google.protobuf.Timestamp
+	35, // 73: tidegate.v1.HarmPeriod.until:type_name -> google.protobuf.Timestamp
+	40, // 74: tidegate.v1.HarmPeriod.harmed_for:type_name -> google.protobuf.Duration
+	40, // 75: tidegate.v1.HarmPeriod.unknown_for:type_name -> google.protobuf.Duration
+	35, // 76: tidegate.v1.IncidentEvent.at:type_name -> google.protobuf.Timestamp
+	35, // 77: tidegate.v1.IncidentMark.at:type_name -> google.protobuf.Timestamp
+	3,  // 78: tidegate.v1.Harm.cause:type_name -> tidegate.v1.HarmCause
+	35, // 79: tidegate.v1.Harm.since:type_name -> google.protobuf.Timestamp
+	25, // 80: tidegate.v1.SampledSources.sources:type_name -> tidegate.v1.SampledSource
+	35, // 81: tidegate.v1.SampledSource.first_seen:type_name -> google.protobuf.Timestamp
+	35, // 82: tidegate.v1.SampledSource.last_seen:type_name -> google.protobuf.Timestamp
+	35, // 83: tidegate.v1.ListIncidentsRequest.since:type_name -> google.protobuf.Timestamp
+	35, // 84: tidegate.v1.ListIncidentsRequest.until:type_name -> google.protobuf.Timestamp
+	19, // 85: tidegate.v1.ListIncidentsResponse.incidents:type_name -> tidegate.v1.Incident
+	36, // 86: tidegate.v1.ListIncidentsResponse.read:type_name -> tidegate.v1.ReadInfo
+	19, // 87: tidegate.v1.GetIncidentResponse.incident:type_name -> tidegate.v1.Incident
+	36, // 88: tidegate.v1.GetIncidentResponse.read:type_name -> tidegate.v1.ReadInfo
+	19, // 89: tidegate.v1.MarkIncidentResponse.incident:type_name -> tidegate.v1.Incident
+	35, // 90: tidegate.v1.AttackAction.at:type_name -> google.protobuf.Timestamp
+	34, // 91: tidegate.v1.Breakdown.parts:type_name -> tidegate.v1.TrafficPart
+	4,  // 92: tidegate.v1.TrafficService.ListAttacks:input_type -> tidegate.v1.ListAttacksRequest
+	16, // 93: tidegate.v1.TrafficService.GetAttack:input_type -> tidegate.v1.GetAttackRequest
+	12, // 94: tidegate.v1.TrafficService.GetTraffic:input_type -> tidegate.v1.GetTrafficRequest
+	26, // 95: tidegate.v1.IncidentService.ListIncidents:input_type -> tidegate.v1.ListIncidentsRequest
+	28, // 96: tidegate.v1.IncidentService.GetIncident:input_type -> tidegate.v1.GetIncidentRequest
+	30, // 97: tidegate.v1.IncidentService.MarkIncident:input_type -> tidegate.v1.MarkIncidentRequest
+	5,  // 98: tidegate.v1.TrafficService.ListAttacks:output_type -> tidegate.v1.ListAttacksResponse
+	17, // 99: tidegate.v1.TrafficService.GetAttack:output_type -> tidegate.v1.GetAttackResponse
+	13, // 100: tidegate.v1.TrafficService.GetTraffic:output_type -> tidegate.v1.GetTrafficResponse
+	27, // 101: tidegate.v1.IncidentService.ListIncidents:output_type -> tidegate.v1.ListIncidentsResponse
+	29, // 102: tidegate.v1.IncidentService.GetIncident:output_type -> tidegate.v1.GetIncidentResponse
+	31, // 103: tidegate.v1.IncidentService.MarkIncident:output_type -> tidegate.v1.MarkIncidentResponse
+	98, // [98:104] is the sub-list for method output_type
+	92, // [92:98] is the sub-list for method input_type
+	92, // [92:92] is the sub-list for extension type_name
+	92, // [92:92] is the sub-list for extension extendee
+	0,  // [0:92] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_traffic_proto_init() }
