@@ -26,8 +26,12 @@ type Files struct {
 
 // Trust holds the path of the CA file for each kind of caller. An empty path defaults to Files.CA.
 // Separate CAs limit the damage from a stolen CA key: a detector CA, for example, cannot issue
-// valid certificates for people or members.
-type Trust struct{ Members, Detectors, People string }
+// valid certificates for people or members. The tags declare the keys in a node's config file.
+type Trust struct {
+	Members   string `yaml:"members" parse:"path"`
+	Detectors string `yaml:"detectors" parse:"path"`
+	People    string `yaml:"people" parse:"path"`
+}
 
 // FilesIn returns the paths of ca.pem, cert.pem and key.pem in dir.
 func FilesIn(dir string) Files {

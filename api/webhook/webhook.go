@@ -72,24 +72,24 @@ const (
 	HMAC Proof = "hmac"
 )
 
-// Hook is the configuration of one webhook.
+// Hook is the configuration of one webhook. The tags declare the keys in a node's config file.
 type Hook struct {
-	Name string // last element of the URL path
-	Kind Kind
+	Name string `yaml:"name" parse:"name" required:""` // last element of the URL path
+	Kind Kind   `yaml:"kind"`
 	// Source is the name of the detector on whose behalf the signals are reported.
-	Source string
-	Proof  Proof
+	Source string `yaml:"source" parse:"name" required:""`
+	Proof  Proof  `yaml:"auth"`
 	// Secret is the HMAC key or the bearer token. A bearer token may also be given as "sha256:"
 	// followed by its SHA-256 hash in hexadecimal. Secret is empty if Proof is Certificate.
 	Secret string
 	// PerSecond is the rate limit in requests per second. If it is 0, DefaultPerSecond applies.
-	PerSecond float64
+	PerSecond float64 `yaml:"per_second" parse:"positive"`
 	// Each is a CEL expression that selects the list of items in the body. Every item becomes a
 	// signal. If the expression is empty, a body that is a list supplies its elements, and any
 	// other body is a single item.
-	Each string
+	Each string `yaml:"each"`
 	// Map holds the CEL expression for each mapped signal field, keyed by field name.
-	Map map[string]string
+	Map map[string]string `yaml:"map"`
 }
 
 // Config holds the webhook settings from the node's configuration file.

@@ -21,19 +21,20 @@ import (
 // Alerts configures where this node sends alerts for staff. Token and Secret are keys of
 // Config.Secrets.
 type Alerts struct {
-	Alertmanagers []string // Alertmanager URLs
-	Token         string   // name of the bearer token secret, if any
-	User, Secret  string   // basic authentication, instead of Token
-	Webhooks      []AlertWebhook
-	MailTo        []string // staff addresses
+	Alertmanagers []string       `yaml:"alertmanager"`         // Alertmanager URLs
+	Token         string         `yaml:"token" parse:"secret"` // name of the bearer token secret, if any
+	User          string         `yaml:"user"`
+	Secret        string         `yaml:"secret" parse:"secret"` // basic authentication, instead of Token
+	Webhooks      []AlertWebhook `yaml:"webhooks"`
+	MailTo        []string       `yaml:"mail"` // staff addresses
 	// MailSeverity is the lowest severity that is mailed. Empty means info.
-	MailSeverity string
+	MailSeverity string `yaml:"mail_severity"`
 	// MaxThrough is the percentage of an attack's traffic that may get past the mitigation before
 	// an alert fires. Zero means incident.DefaultMaxThrough.
-	MaxThrough float64
+	MaxThrough float64 `yaml:"max_through_percent"`
 	// MaxLoss is the percentage of a legitimate service's traffic that the rules may drop before an
 	// alert fires. Zero means analyzer.DefaultMaxLoss.
-	MaxLoss float64
+	MaxLoss float64 `yaml:"max_loss_percent"`
 }
 
 // These are the defaults of the thresholds, in percent.
@@ -44,71 +45,67 @@ const (
 
 // AlertWebhook is a webhook that receives the alerts in signed requests. Secret is the name of the
 // signing secret.
-type AlertWebhook struct{ URL, Secret string }
+type AlertWebhook struct {
+	URL    string `yaml:"url"`
+	Secret string `yaml:"secret" parse:"secret" required:"write the name of the secret that signs the requests"`
+}
 
-// readAlerts reads and validates the alerts section of the config file.
-func readAlerts(s *strict.Section, secrets map[string]string, server Mail) Alerts {
-	sub, ok := s.Subsection("alerts")
-	if !ok {
-		return Alerts{}
-	}
-	a := Alerts{Token: readSecretName(sub, "token", secrets), MaxThrough: defaultMaxThrough, MaxLoss: defaultMaxLoss}
-	switch a.User, a.Secret = sub.Text("user"), readSecretName(sub, "secret", secrets); {
+// SetDefaults implements strict.Defaulter.
+func (a *Alerts) SetDefaults() {
+	a.MaxThrough = defaultMaxThrough
+	a.MaxLoss = defaultMaxLoss
+}
+
+// CheckSection implements strict.Checker.
+func (a *Alerts) CheckSection(s *strict.Section) {
+	switch {
 	case (a.User == "") != (a.Secret == ""):
-		sub.AddProblem("user", "and secret must be set together; write both, or neither")
+		s.AddProblem("user", "and secret must be set together; write both, or neither")
 	case a.User != "" && a.Token != "":
-		sub.AddProblem("token", "cannot be combined with user and secret; use either a token or basic authentication")
+		s.AddProblem("token", "cannot be combined with user and secret; use either a token or basic authentication")
 	case strings.Contains(a.User, ":"):
-		sub.AddProblem("user", "must not contain a colon; store the password in a secret")
+		s.AddProblem("user", "must not contain a colon; store the password in a secret")
 	}
-	sub.DecodeKey("max_through_percent", &a.MaxThrough)
 	if !(a.MaxThrough > 0 && a.MaxThrough <= 100) {
-		sub.AddProblem("max_through_percent", "is %v; write a number above 0, up to 100", a.MaxThrough)
+		s.AddProblem("max_through_percent", "is %v; write a number above 0, up to 100", a.MaxThrough)
 	}
-	sub.DecodeKey("max_loss_percent", &a.MaxLoss)
 	if !(a.MaxLoss > 0 && a.MaxLoss <= 100) {
-		sub.AddProblem("max_loss_percent", "is %v; write a number above 0, up to 100", a.MaxLoss)
+		s.AddProblem("max_loss_percent", "is %v; write a number above 0, up to 100", a.MaxLoss)
 	}
-	allowed := readPlaintextHosts(sub)
-	for _, item := range sub.Texts("alertmanager") {
-		if err := allowed.checkURL(item.Value, a.Token != "" || a.Secret != ""); err != nil {
-			item.AddProblem("%s", err)
+	allowed := readPlaintextHosts(s)
+	for i, address := range a.Alertmanagers {
+		if err := allowed.checkURL(address, a.Token != "" || a.Secret != ""); err != nil {
+			s.AddProblem(itemKey("alertmanager", i, ""), "%s", err)
 		}
-		if !isHTTPURL(item.Value) {
+		if !isHTTPURL(address) {
 			// Do not quote the URL in the message, because it may contain a password.
-			item.AddProblem("is not a valid URL such as http://127.0.0.1:9093; for basic authentication write user and secret")
+			s.AddProblem(itemKey("alertmanager", i, ""), "is not a valid URL such as http://127.0.0.1:9093; for basic authentication write user and secret")
 		}
-		a.Alertmanagers = append(a.Alertmanagers, item.Value)
 	}
-	for _, one := range sub.List("webhooks") {
-		w := AlertWebhook{URL: one.Text("url"), Secret: readSecretName(one, "secret", secrets)}
+	for i, w := range a.Webhooks {
 		if !isHTTPURL(w.URL) {
-			one.AddProblem("url", "must be a URL without credentials, such as https://ops.example.net/alerts")
+			s.AddProblem(itemKey("webhooks", i, "url"), "must be a URL without credentials, such as https://ops.example.net/alerts")
 		}
 		if err := allowed.checkURL(w.URL, false); err != nil { // The signing key is never sent.
-			sub.AddProblem("webhooks", "%s", err)
+			s.AddProblem("webhooks", "%s", err)
 		}
-		if w.Secret == "" {
-			one.AddProblem("secret", "is missing; write the name of the secret that signs the requests")
-		}
-		one.RejectUnknownKeys()
-		a.Webhooks = append(a.Webhooks, w)
 	}
-	a.readStaffMail(sub, server)
+	a.checkStaffMail(s)
 	if !a.hasReceiver() {
-		sub.AddProblem("alertmanager", "is missing; write the addresses of Alertmanager, e.g. [\"http://127.0.0.1:9093\"], or staff addresses under mail")
+		s.AddProblem("alertmanager", "is missing; write the addresses of Alertmanager, e.g. [\"http://127.0.0.1:9093\"], or staff addresses under mail")
 	}
-	sub.RejectUnknownKeys()
-	return a
 }
 
 func (a *Alerts) hasReceiver() bool { return len(a.Alertmanagers)+len(a.Webhooks)+len(a.MailTo) > 0 }
 
-func (a *Alerts) readStaffMail(sub *strict.Section, server Mail) {
-	for _, item := range sub.Texts("mail") {
-		addresses := userinput.MailAddresses(item.Value)
+// checkStaffMail replaces the entries of MailTo with the distinct addresses in them.
+func (a *Alerts) checkStaffMail(s *strict.Section) {
+	entries := a.MailTo
+	a.MailTo = nil
+	for i, entry := range entries {
+		addresses := userinput.MailAddresses(entry)
 		if addresses == nil {
-			item.AddProblem("%q is not a mail address; write one such as soc@example.net", item.Value)
+			s.AddProblem(itemKey("mail", i, ""), "%q is not a mail address; write one such as soc@example.net", entry)
 		}
 		for _, address := range addresses {
 			if !slices.Contains(a.MailTo, address) {
@@ -116,12 +113,8 @@ func (a *Alerts) readStaffMail(sub *strict.Section, server Mail) {
 			}
 		}
 	}
-	if len(a.MailTo) > 0 && server.Server == "" {
-		sub.AddProblem("mail", "needs a mail server; add the top-level section mail, with server and from")
-	}
-	a.MailSeverity = sub.Text("mail_severity")
 	if !slices.Contains([]string{"", "info", "warning", "page"}, a.MailSeverity) {
-		sub.AddProblem("mail_severity", "is %q; write info, warning or page", a.MailSeverity)
+		s.AddProblem("mail_severity", "is %q; write info, warning or page", a.MailSeverity)
 	}
 }
 
@@ -133,17 +126,6 @@ func isHTTPURL(text string) bool {
 	}
 	isHTTP := u.Scheme == "http" || u.Scheme == "https"
 	return isHTTP && u.Host != "" && u.User == nil
-}
-
-// readSecretName reads the optional name of a secret from the given config key. It reports a
-// problem if the config file defines no secret with that name.
-func readSecretName(s *strict.Section, key string, secrets map[string]string) string {
-	name := s.Text(key)
-	if _, ok := secrets[name]; name != "" && !ok {
-		// Do not quote the value in the message, because it may be the secret itself.
-		s.AddProblem(key, "is not the name of one of the secrets")
-	}
-	return name
 }
 
 // alertSecrets returns the names of the secrets with which alerts are delivered.

@@ -19,14 +19,16 @@ func SalvageConfig(file string) (cfg Config, ok bool) {
 	if err != nil {
 		return Config{}, false
 	}
-	top, ok := strict.NewReader(file).ParseRootSection(data)
+	r := strict.NewReader(file)
+	top, ok := r.ParseRootSection(data)
 	if !ok {
-		top, ok = strict.NewReader(file).ParseRootSection(validYAMLSections(data))
+		r = strict.NewReader(file)
+		top, ok = r.ParseRootSection(validYAMLSections(data))
 	}
 	if !ok {
 		return Config{}, false
 	}
-	return readTopLevel(top, dir), true
+	return decodeConfig(r, top, dir), true
 }
 
 // validYAMLSections returns the top-level sections of a YAML file that have no syntax error.

@@ -167,7 +167,8 @@ func TestParseConfigReportsEachInvalidSetting(t *testing.T) {
 		{"a data directory with a long name", "node: n1\ndata_dir: " + strings.Repeat("x", 100) + "\nbgp: {asn: 65001, router_id: 192.0.2.1}\n", []string{"n.yaml:1: speaker: the socket path "}},
 		{"an unknown format", good + "log: {format: xml}\n", []string{`n.yaml:4: log.format: "xml" is not one of text, json`}},
 		{"a secret in place of the secrets", good + "secrets: hunter2\n", []string{"n.yaml:4: secrets: must be a mapping, but is a single value; write KEY: VALUE"}},
-		{"a secret in the file itself", good + "secrets: {edge1: [a]}\n", []string{"n.yaml:4: secrets.edge1: must be a single value", "n.yaml:4: secrets.edge1: must be the path"}},
+		{"a secret in the file itself", good + "secrets: {edge1: [a]}\n", []string{"n.yaml:4: secrets.edge1: must be a single value"}},
+		{"a secret without a path", good + "secrets: {edge1: }\n", []string{"n.yaml:4: secrets.edge1: must be the path"}},
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {

@@ -2,6 +2,7 @@ package node
 
 import (
 	"cmp"
+	"fmt"
 	"net/netip"
 	"strings"
 	"time"
@@ -18,90 +19,92 @@ const (
 
 // Counters configures the routers whose FlowSpec counters this node polls while it is the leader.
 type Counters struct {
-	Interval time.Duration
-	Routers  []PolledRouter
+	Interval time.Duration  `yaml:"interval" parse:"interval"`
+	Routers  []PolledRouter `yaml:"routers" required:"write routers: [{name: edge1, reader: junos-snmp, address: 192.0.2.1}]"`
 }
 
 // PolledRouter is a router whose FlowSpec counters are polled. Either SNMP or GNMI is set,
 // depending on Reader.
 type PolledRouter struct {
-	Name string
+	Name string `yaml:"name" parse:"name" required:""`
 	// Via is the name of the route reflector through which this router receives rules, as given in
 	// the reflector's Router document. If Via is empty, Name must itself be the name of a Router
 	// document.
-	Via     string
-	Reader  string
-	Address netip.AddrPort
-	VRF     string
-	SNMP    SNMP
-	GNMI    GNMI
+	Via     string         `yaml:"via"`
+	Reader  string         `yaml:"reader"`
+	Address netip.AddrPort // from the key address; its default port depends on Reader
+	VRF     string         `yaml:"vrf"`
+	SNMP    SNMP           `yaml:"snmp"`
+	GNMI    GNMI           `yaml:"gnmi"`
 }
 
 // GNMI holds the credentials for connecting to a router over gNMI. PasswordSecret is a key of
 // Config.Secrets. CA, Cert and Key are paths of PEM files.
 type GNMI struct {
-	User, PasswordSecret string
-	CA, ServerName       string
-	Cert, Key            string
-	Plaintext            bool
+	User           string `yaml:"user"`
+	PasswordSecret string `yaml:"password_secret" parse:"secret"`
+	CA             string `yaml:"ca" parse:"path"`
+	ServerName     string `yaml:"server_name"`
+	Cert           string `yaml:"cert" parse:"path"`
+	Key            string `yaml:"key" parse:"path"`
+	Plaintext      bool   `yaml:"plaintext"`
 }
 
-// readCounters reads the counters and gnmi sections. The top-level snmp and gnmi sections apply to
-// routers that have none of their own.
-func readCounters(s *strict.Section, dir string, secrets map[string]string, snmp SNMP) Counters {
-	gnmi := readGNMI(s, dir, secrets)
-	sub, ok := s.Subsection("counters")
-	if !ok {
-		return Counters{}
+// SetDefaults implements strict.Defaulter.
+func (c *Counters) SetDefaults() { c.Interval = 10 * time.Second }
+
+func parsePollInterval(text string) (any, error) {
+	d, err := spelling.Duration(text)
+	if err == nil && (d < 2*time.Second || d > 5*time.Minute) {
+		err = fmt.Errorf("%q is not between 2s and 5m", text)
 	}
-	c := Counters{Interval: 10 * time.Second}
-	if text := sub.Text("interval"); text != "" {
-		var err error
-		if c.Interval, err = spelling.Duration(text); err != nil {
-			sub.AddProblem("interval", "%v", err)
-		} else if c.Interval < 2*time.Second || c.Interval > 5*time.Minute {
-			sub.AddProblem("interval", "%q is not between 2s and 5m", text)
-		}
-	}
-	seen := map[string]string{}
-	for _, item := range sub.List("routers") {
-		r := readPolledRouter(item, dir, secrets, snmp, gnmi)
+	return d, err
+}
+
+// CheckSection implements strict.Checker.
+func (c *Counters) CheckSection(s *strict.Section) {
+	seen := map[string]int{}
+	for i, r := range c.Routers {
 		if first, twice := seen[r.Name]; twice && r.Name != "" {
-			item.AddProblem("name", "%q is already used by %s", r.Name, first)
+			s.AddProblem(itemKey("routers", i, "name"), "%q is already used by counters.routers[%d]", r.Name, first)
 		}
 		table := r.Address.String() + " " + cmp.Or(r.VRF, "default")
 		if first, twice := seen[table]; twice && r.Address.IsValid() {
-			item.AddProblem("address", "%s is already used by %s, so its traffic would count twice", r.Address, first)
+			s.AddProblem(itemKey("routers", i, "address"), "%s is already used by counters.routers[%d], so its traffic would count twice", r.Address, first)
 		}
-		seen[r.Name], seen[table] = item.Path(), item.Path()
-		c.Routers = append(c.Routers, r)
+		seen[r.Name] = i
+		seen[table] = i
 	}
-	if len(c.Routers) == 0 {
-		sub.AddProblem("routers", "is missing; write routers: [{name: edge1, reader: %s, address: 192.0.2.1}]", junosSNMP)
-	}
-	sub.RejectUnknownKeys()
-	return c
 }
 
-func readPolledRouter(s *strict.Section, dir string, secrets map[string]string, snmp SNMP, gnmi GNMI) PolledRouter {
-	r := PolledRouter{
-		Name: readName(s, "name"), Via: s.Text("via"), Reader: s.Text("reader"), VRF: s.Text("vrf"), SNMP: readSNMP(s, secrets), GNMI: readGNMI(s, dir, secrets),
+// shareRouterCredentials applies the snmp and gnmi sections of the top level s to the routers that
+// have none of their own.
+func (c *Config) shareRouterCredentials(s *strict.Section) {
+	for i := range c.Counters.Routers {
+		switch r := &c.Counters.Routers[i]; r.Reader {
+		case junosSNMP:
+			if r.SNMP = cmp.Or(r.SNMP, c.SNMP); r.SNMP == (SNMP{}) {
+				s.AddProblem(itemKey("counters.routers", i, "snmp"), "is missing; write snmp: {user: tidegate, password_secret: snmp} here or at the top level")
+			}
+		case iosxrGNMI:
+			if r.GNMI = cmp.Or(r.GNMI, c.GNMI); r.GNMI == (GNMI{}) {
+				s.AddProblem(itemKey("counters.routers", i, "gnmi"),
+					"is missing; write gnmi: {user: tidegate, password_secret: gnmi, ca: routers.pem} here or at the top level")
+			}
+		}
 	}
+}
+
+// CheckSection implements strict.Checker.
+func (r *PolledRouter) CheckSection(s *strict.Section) {
 	port := uint16(161)
 	switch r.Reader {
 	case junosSNMP:
-		r.SNMP = cmp.Or(r.SNMP, snmp)
-		if r.SNMP == (SNMP{}) {
-			s.AddProblem("snmp", "is missing; write snmp: {user: tidegate, password_secret: snmp} here or at the top level")
-		}
 		if r.GNMI != (GNMI{}) {
 			s.AddProblem("gnmi", "does not apply to the reader %s", r.Reader)
 		}
 	case iosxrGNMI:
-		r.GNMI, port = cmp.Or(r.GNMI, gnmi), 57400
-		if r.GNMI == (GNMI{}) {
-			s.AddProblem("gnmi", "is missing; write gnmi: {user: tidegate, password_secret: gnmi, ca: routers.pem} here or at the top level")
-		}
+		port = 57400
 		if r.SNMP != (SNMP{}) {
 			s.AddProblem("snmp", "does not apply to the reader %s", r.Reader)
 		}
@@ -122,34 +125,21 @@ func readPolledRouter(s *strict.Section, dir string, secrets map[string]string, 
 	if !isUnicast || r.Address.Port() == 0 {
 		s.AddProblem("address", "%q is not a router's IP address; write 192.0.2.1, 192.0.2.1:%d or \"[2001:db8::1]:%[2]d\"", text, port)
 	}
-	s.RejectUnknownKeys()
-	return r
 }
 
 func notVisibleASCII(c rune) bool { return c <= ' ' || c > '~' }
 
-// readGNMI reads and validates the gnmi section under s.
-func readGNMI(s *strict.Section, dir string, secrets map[string]string) GNMI {
-	sub, ok := s.Subsection("gnmi")
-	if !ok {
-		return GNMI{}
-	}
-	c := GNMI{
-		User: sub.Text("user"), PasswordSecret: readSecretName(sub, "password_secret", secrets), CA: resolvePath(dir, sub.Text("ca")), ServerName: sub.Text("server_name"),
-		Cert: resolvePath(dir, sub.Text("cert")), Key: resolvePath(dir, sub.Text("key")),
-	}
-	sub.DecodeKey("plaintext", &c.Plaintext)
+// CheckSection implements strict.Checker.
+func (c *GNMI) CheckSection(s *strict.Section) {
 	switch {
 	case (c.User == "") != (c.PasswordSecret == ""), c.User == "" && c.Cert == "":
-		sub.AddProblem("user",
+		s.AddProblem("user",
 			"and password_secret are both needed, unless a client certificate is used; e.g. {user: tidegate, password_secret: gnmi}")
 	case strings.ContainsFunc(c.User, notVisibleASCII):
-		sub.AddProblem("user", "may only have ASCII characters, without spaces")
+		s.AddProblem("user", "may only have ASCII characters, without spaces")
 	case (c.Cert == "") != (c.Key == ""):
-		sub.AddProblem("cert", "and key are both needed for a client certificate")
+		s.AddProblem("cert", "and key are both needed for a client certificate")
 	case c.Plaintext && c.CA+c.ServerName+c.Cert != "":
-		sub.AddProblem("plaintext", "cannot be combined with ca, server_name, cert or key")
+		s.AddProblem("plaintext", "cannot be combined with ca, server_name, cert or key")
 	}
-	sub.RejectUnknownKeys()
-	return c
 }

@@ -23,46 +23,38 @@ const DefaultDesk = "127.0.0.1:7443"
 
 // Desk configures the web UI. It is disabled if Listen is empty.
 type Desk struct {
-	Listen string // host:port
+	Listen string `yaml:"listen" parse:"listen"` // host:port
 	// URL is the address at which browsers reach the web UI. If it is empty, it is derived from
 	// Listen.
-	URL string
+	URL string `yaml:"url"`
 	// FallbackURL is the URL of another node's web UI, to which alerts also link. It may be empty.
-	FallbackURL string
+	FallbackURL string `yaml:"fallback_url"`
 	// Cert and Key are the PEM files of a certificate that browsers trust. If they are empty, the
 	// node's own certificate is used.
-	Cert, Key string
-	Drills    string // directory of drill reports, if any
-	OIDC      *OIDC  // nil if OpenID Connect is not used
+	Cert   string `yaml:"cert" parse:"path"`
+	Key    string `yaml:"key" parse:"path"`
+	Drills string `yaml:"drills" parse:"path"` // directory of drill reports, if any
+	OIDC   *OIDC  `yaml:"oidc"`                // nil if OpenID Connect is not used
 	// Contacts lists the phone numbers and email addresses that the web UI shows to customers.
-	Contacts []string
+	Contacts []string `yaml:"contacts"`
 }
 
-// readDesk reads and validates the desk section, which configures the web UI.
-func readDesk(s *strict.Section, dir string, secrets map[string]string) Desk {
-	sub, ok := s.Subsection("desk")
-	if !ok {
-		return Desk{}
-	}
-	d := Desk{Listen: readListenAddress(sub, "listen", DefaultDesk), URL: sub.Text("url"), Cert: resolvePath(dir, sub.Text("cert")), Key: resolvePath(dir, sub.Text("key")), Drills: resolvePath(dir, sub.Text("drills"))}
+// SetDefaults implements strict.Defaulter.
+func (d *Desk) SetDefaults() { d.Listen = DefaultDesk }
+
+// CheckSection implements strict.Checker.
+func (d *Desk) CheckSection(s *strict.Section) {
 	if d.URL == "" && isWildcardAddress(d.Listen) {
-		sub.AddProblem("url", "is missing; write the address at which browsers reach this node, e.g. https://tidegate.example.net")
+		s.AddProblem("url", "is missing; write the address at which browsers reach this node, e.g. https://tidegate.example.net")
 	} else if d.URL != "" && !isHTTPURL(d.URL) {
-		sub.AddProblem("url", "%q is not a valid URL such as https://tidegate.example.net", d.URL)
+		s.AddProblem("url", "%q is not a valid URL such as https://tidegate.example.net", d.URL)
 	}
-	d.FallbackURL = sub.Text("fallback_url")
 	if d.FallbackURL != "" && !isHTTPURL(d.FallbackURL) {
-		sub.AddProblem("fallback_url", "%q is not a valid URL such as https://n2.tidegate.example.net", d.FallbackURL)
+		s.AddProblem("fallback_url", "%q is not a valid URL such as https://n2.tidegate.example.net", d.FallbackURL)
 	}
 	if (d.Cert == "") != (d.Key == "") {
-		sub.AddProblem("cert", "and key must be set together: write both, or neither to use the node's own certificate")
+		s.AddProblem("cert", "and key must be set together: write both, or neither to use the node's own certificate")
 	}
-	for _, contact := range sub.Texts("contacts") {
-		d.Contacts = append(d.Contacts, contact.Value)
-	}
-	d.OIDC = readOIDC(sub, secrets)
-	sub.RejectUnknownKeys()
-	return d
 }
 
 // operatorContacts returns the contacts that the web UI shows to customers. The default is the

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"fmt"
 	"net"
 	"net/netip"
 	"slices"
@@ -16,57 +17,38 @@ type OIDC struct {
 	signin.Provider
 	// SecretName is the key of the client secret in Config.Secrets. It is empty if the client needs
 	// no secret.
-	SecretName string
+	SecretName string `yaml:"secret" parse:"secret"`
 }
 
-// readOIDC reads and validates the oidc section. It returns nil if there is none.
-func readOIDC(s *strict.Section, secrets map[string]string) *OIDC {
-	sub, ok := s.Subsection("oidc")
-	if !ok {
-		return nil
-	}
-	o := &OIDC{SecretName: readSecretName(sub, "secret", secrets), Provider: signin.Provider{
-		Issuer: sub.Text("issuer"), ClientID: sub.Text("client_id"), Name: sub.Text("name"), Groups: sub.Text("groups"), Roles: map[string]auth.Role{},
-	}}
+// CheckSection implements strict.Checker.
+func (o *OIDC) CheckSection(s *strict.Section) {
 	if !isHTTPURL(o.Issuer) || !strings.HasPrefix(o.Issuer, "https://") {
-		sub.AddProblem("issuer", "is not an HTTPS URL such as https://login.example.net/realms/ops")
+		s.AddProblem("issuer", "is not an HTTPS URL such as https://login.example.net/realms/ops")
 	}
-	if o.ClientID == "" {
-		sub.AddProblem("client_id", "is missing; write the client ID that the provider assigned to this web UI")
+	if o.Customers != nil && len(o.Customers) == 0 {
+		s.AddProblem("customers", "is empty; map values of the claim to customer IDs, or leave it out if the values are the IDs")
 	}
-	for _, scope := range sub.Texts("scopes") {
-		o.Scopes = append(o.Scopes, scope.Value)
-	}
-	if roles, ok := sub.Subsection("roles"); ok {
-		for _, group := range roles.UnreadKeys() {
-			role := auth.Role(roles.Text(group))
-			if !slices.Contains([]auth.Role{auth.Viewer, auth.Operator, auth.Approver, auth.OperatorApprover, auth.Admin}, role) {
-				roles.AddProblem(group, "%q is not one of viewer, operator, approver, operator+approver, admin; for customers, name a claim under customer", role)
-			}
-			o.Roles[group] = role
-		}
-	}
-	o.Customer = sub.Text("customer")
-	if customers, ok := sub.Subsection("customers"); ok {
-		o.Customers = map[string]string{}
-		for _, value := range customers.UnreadKeys() {
-			o.Customers[value] = customers.Text(value)
-			if err := auth.CheckName(o.Customers[value]); err != nil {
-				customers.AddProblem(value, "is not a valid customer ID: %v", err)
-			}
-		}
-		if len(o.Customers) == 0 {
-			sub.AddProblem("customers", "is empty; map values of the claim to customer IDs, or leave it out if the values are the IDs")
-		}
-		if o.Customer == "" {
-			sub.AddProblem("customer", "is missing; write the claim whose values are mapped under customers, e.g. customer: groups")
-		}
+	if o.Customers != nil && o.Customer == "" {
+		s.AddProblem("customer", "is missing; write the claim whose values are mapped under customers, e.g. customer: groups")
 	}
 	if len(o.Roles) == 0 && o.Customer == "" {
-		sub.AddProblem("roles", "is missing; map the provider's groups to roles, e.g. roles: {noc: operator}")
+		s.AddProblem("roles", "is missing; map the provider's groups to roles, e.g. roles: {noc: operator}")
 	}
-	sub.RejectUnknownKeys()
-	return o
+}
+
+func parseStaffRole(text string) (any, error) {
+	role := auth.Role(text)
+	if !slices.Contains([]auth.Role{auth.Viewer, auth.Operator, auth.Approver, auth.OperatorApprover, auth.Admin}, role) {
+		return role, fmt.Errorf("%q is not one of viewer, operator, approver, operator+approver, admin; for customers, name a claim under customer", role)
+	}
+	return role, nil
+}
+
+func parseCustomerID(text string) (any, error) {
+	if err := auth.CheckName(text); err != nil {
+		return text, fmt.Errorf("is not a valid customer ID: %w", err)
+	}
+	return text, nil
 }
 
 // oidcProvider returns the OpenID Connect provider with its client secret filled in, or nil if none

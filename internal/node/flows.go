@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/tidegate/tidegate/api"
@@ -27,9 +28,9 @@ import (
 // Flows configures the store from which this node queries flow records. At most one store is
 // configured.
 type Flows struct {
-	ClickHouse ClickHouse
-	Nfdump     Nfdump
-	Collector  string // URL of a `tidegate flows` collector
+	ClickHouse ClickHouse `yaml:"clickhouse"`
+	Nfdump     Nfdump     `yaml:"nfdump"`
+	Collector  string     // URL of a `tidegate flows` collector
 	// Shards lists the URLs of additional collectors. The customers are divided among them and the
 	// collector in the field Collector.
 	Shards []string
@@ -40,91 +41,77 @@ type Flows struct {
 
 // ClickHouse configures access to akvorado's ClickHouse database. It is unused if URL is empty.
 type ClickHouse struct {
-	URL, User       string
-	PasswordSecret  string // key of Config.Secrets, or empty
-	Database, Table string
+	URL            string `yaml:"url"`
+	User           string `yaml:"user"`
+	PasswordSecret string `yaml:"password_secret" parse:"secret"` // key of Config.Secrets, or empty
+	Database       string `yaml:"database"`
+	Table          string `yaml:"table"`
 }
 
 // Nfdump configures access to nfcapd's files on this machine. It is unused if Directories is empty.
 type Nfdump struct {
-	Directories []string
+	Directories []string `yaml:"directories" parse:"path" required:"list the directories that nfcapd writes to, one for each router, e.g. [/var/cache/nfdump/pe1]"`
 	// Zone is the time zone of the timestamps in the file names. If it is nil, the local time zone
 	// is used.
-	Zone *time.Location
+	Zone *time.Location `yaml:"time_zone" parse:"zone"`
 }
 
-// readFlows reads and validates the flows section of the config file.
-func readFlows(s *strict.Section, dir string, secrets map[string]string) Flows {
-	var f Flows
-	sub, ok := s.Subsection("flows")
-	if !ok {
-		return f
-	}
+// CheckSection implements strict.Checker.
+func (f *Flows) CheckSection(s *strict.Section) {
 	refine := true
-	sub.DecodeKey("refine", &refine)
+	s.DecodeKey("refine", &refine)
 	f.NoRefinement = !refine
-	stores := 0
-	if c, ok := sub.Subsection("clickhouse"); ok {
-		stores++
-		f.ClickHouse = ClickHouse{
-			URL: c.Text("url"), User: c.Text("user"), PasswordSecret: readSecretName(c, "password_secret", secrets), Database: c.Text("database"), Table: c.Text("table"),
-		}
-		if !isHTTPURL(f.ClickHouse.URL) {
-			// Do not quote the URL in the message, because it may contain a password.
-			c.AddProblem("url", "must be a URL without credentials, such as http://127.0.0.1:8123")
-		}
-		if err := readPlaintextHosts(c).checkURL(f.ClickHouse.URL, f.ClickHouse.PasswordSecret != ""); err != nil {
-			c.AddProblem("url", "%s", err)
-		}
-		c.RejectUnknownKeys()
+	var collector collectorSection
+	s.DecodeKey("collector", &collector)
+	f.Collector = collector.URL
+	f.Shards = collector.Shards
+	stores := slices.DeleteFunc([]string{"clickhouse", "nfdump", "collector"}, func(key string) bool { return !s.Has(key) })
+	if len(stores) != 1 {
+		s.AddProblem("", "names %d stores; write exactly one, e.g. clickhouse: {url: \"http://127.0.0.1:8123\"}", len(stores))
 	}
-	if n, ok := sub.Subsection("nfdump"); ok {
-		stores++
-		f.Nfdump = readNfdump(n, dir)
-	}
-	if c, ok := sub.Subsection("collector"); ok {
-		stores++
-		f.Collector = c.Text("url")
-		if !isHTTPURL(f.Collector) {
-			c.AddProblem("url", "is not a valid URL such as http://127.0.0.1:7490")
-		}
-		for _, item := range c.Texts("shards") {
-			if !isHTTPURL(item.Value) {
-				item.AddProblem("is not a valid URL such as http://127.0.0.1:7490")
-			}
-			f.Shards = append(f.Shards, item.Value)
-		}
-		c.RejectUnknownKeys()
-	}
-	if stores != 1 {
-		s.AddProblem("flows", "names %d stores; write exactly one, e.g. clickhouse: {url: \"http://127.0.0.1:8123\"}", stores)
-	}
-	sub.RejectUnknownKeys()
-	return f
 }
 
-func readNfdump(s *strict.Section, dir string) Nfdump {
-	var n Nfdump
+// collectorSection is the form of Flows.Collector and Flows.Shards in the config file.
+type collectorSection struct {
+	URL    string   `yaml:"url"`
+	Shards []string `yaml:"shards"`
+}
+
+// CheckSection implements strict.Checker.
+func (c *collectorSection) CheckSection(s *strict.Section) {
+	const problem = "is not a valid URL such as http://127.0.0.1:7490"
+	if !isHTTPURL(c.URL) {
+		s.AddProblem("url", problem)
+	}
+	for i, shard := range c.Shards {
+		if !isHTTPURL(shard) {
+			s.AddProblem(itemKey("shards", i, ""), problem)
+		}
+	}
+}
+
+// CheckSection implements strict.Checker.
+func (c *ClickHouse) CheckSection(s *strict.Section) {
+	if !isHTTPURL(c.URL) {
+		// Do not quote the URL in the message, because it may contain a password.
+		s.AddProblem("url", "must be a URL without credentials, such as http://127.0.0.1:8123")
+	}
+	if err := readPlaintextHosts(s).checkURL(c.URL, c.PasswordSecret != ""); err != nil {
+		s.AddProblem("url", "%s", err)
+	}
+}
+
+// CheckSection implements strict.Checker.
+func (n *Nfdump) CheckSection(s *strict.Section) {
 	routers := map[string]string{}
-	for _, item := range s.Texts("directories") {
-		path := filepath.Clean(resolvePath(dir, item.Value))
+	for i, path := range n.Directories {
+		path = filepath.Clean(path)
 		if other, twice := routers[filepath.Base(path)]; twice {
-			item.AddProblem("has the same name as %q; write one directory for each router, named after it", other)
+			s.AddProblem(itemKey("directories", i, ""), "has the same name as %q; write one directory for each router, named after it", other)
 		}
 		routers[filepath.Base(path)] = path
-		n.Directories = append(n.Directories, path)
+		n.Directories[i] = path
 	}
-	if len(n.Directories) == 0 {
-		s.AddProblem("directories", "is missing; list the directories that nfcapd writes to, one for each router, e.g. [/var/cache/nfdump/pe1]")
-	}
-	if zone := s.Text("time_zone"); zone != "" {
-		var err error
-		if n.Zone, err = time.LoadLocation(zone); err != nil {
-			s.AddProblem("time_zone", "%q is not a known time zone; write one such as Europe/Paris", zone)
-		}
-	}
-	s.RejectUnknownKeys()
-	return n
 }
 
 func (f Flows) hasStore() bool {

@@ -5,6 +5,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/tidegate/tidegate/internal/config/strict"
 )
 
 // blockDirectory puts a file at path, so that not even root can create a directory there.
@@ -28,7 +30,7 @@ func TestNodeRemembersPeersWithoutItsData(t *testing.T) {
 			dir := t.TempDir()
 			cfg := Config{
 				File: filepath.Join(dir, tt.file), Node: "n1", DataDir: filepath.Join(dir, "data"),
-				Cluster: Cluster{Name: "lab", Members: []Member{{ID: "n1"}}, PeersFile: resolvePath(dir, tt.peersFile)},
+				Cluster: Cluster{Name: "lab", Members: []Member{{ID: "n1"}}, PeersFile: strict.ResolvePath(dir, tt.peersFile)},
 			}
 			if tt.blocked != "" {
 				blockDirectory(t, filepath.Join(dir, tt.blocked))

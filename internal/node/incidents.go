@@ -19,30 +19,29 @@ import (
 
 // History configures the retention, in days, of incidents and of their source addresses. Zero
 // values select the defaults.
-type History struct{ Days, SourceDays int }
+type History struct {
+	Days       int `yaml:"keep_days"`
+	SourceDays int `yaml:"keep_sources_days"`
+}
 
 const day = 24 * time.Hour
 
-// readHistory reads and validates the history section of the config file.
-func readHistory(s *strict.Section) History {
+// SetDefaults implements strict.Defaulter.
+func (h *History) SetDefaults() { h.Days = int(history.DefaultKeep / day) }
+
+// CheckSection implements strict.Checker.
+func (h *History) CheckSection(s *strict.Section) {
 	const maxDays = 3660 // ten years; more suggests a wrong unit
-	sub, ok := s.Subsection("history")
-	if !ok {
-		return History{}
-	}
-	h := History{Days: int(history.DefaultKeep / day)}
-	sub.DecodeKey("keep_days", &h.Days)
 	if h.Days < 1 || h.Days > maxDays {
-		sub.AddProblem("keep_days", "is %d; write a number of days from 1 to %d", h.Days, maxDays)
+		s.AddProblem("keep_days", "is %d; write a number of days from 1 to %d", h.Days, maxDays)
 		h.Days = maxDays
 	}
-	h.SourceDays = min(int(history.DefaultKeepSources/day), h.Days)
-	sub.DecodeKey("keep_sources_days", &h.SourceDays)
-	if h.SourceDays < 1 || h.SourceDays > h.Days {
-		sub.AddProblem("keep_sources_days", "is %d; write a number of days from 1 up to keep_days", h.SourceDays)
+	if !s.Has("keep_sources_days") {
+		h.SourceDays = min(int(history.DefaultKeepSources/day), h.Days)
 	}
-	sub.RejectUnknownKeys()
-	return h
+	if h.SourceDays < 1 || h.SourceDays > h.Days {
+		s.AddProblem("keep_sources_days", "is %d; write a number of days from 1 up to keep_days", h.SourceDays)
+	}
 }
 
 // newIncidentStore returns the node's store of current attacks and incidents.

@@ -22,78 +22,69 @@ import (
 // Mail configures the mail server and the emails that the leader sends to customers about attacks.
 // No mail is sent if Server is empty.
 type Mail struct {
-	Server        string // host:port
-	From, ReplyTo string
-	User, Secret  string // Secret is a key of Config.Secrets
-	Templates     string // directory; empty for built-in templates
-	Language      string
-	Zone          *time.Location
-	EHLO          string      // defaults to the host name
-	OAuth         *mail.OAuth // nil if Secret is a password
-	StaffOnly     bool        // disables the emails to customers about attacks
-	NoLinkEmails  bool        // disables the emails to customers about their use of link addresses
-	TLS           mail.TLSMode
-	CA            string // PEM file; empty for the system's CAs
-	ServerName    string
+	Server       string         `yaml:"server" required:"write host:port of your mail server, e.g. smtp.example.net:587"`
+	From         string         `yaml:"from"`
+	ReplyTo      string         `yaml:"reply_to"`
+	User         string         `yaml:"user"`
+	Secret       string         `yaml:"secret" parse:"secret"`  // a key of Config.Secrets
+	Templates    string         `yaml:"templates" parse:"path"` // directory; empty for built-in templates
+	Language     string         `yaml:"language"`
+	Zone         *time.Location `yaml:"time_zone" parse:"zone"`
+	EHLO         string         `yaml:"ehlo"`       // defaults to the host name
+	OAuth        *mail.OAuth    `yaml:"oauth"`      // nil if Secret is a password
+	StaffOnly    bool           `yaml:"staff_only"` // disables the emails to customers about attacks
+	NoLinkEmails bool           // disables the emails to customers about their use of link addresses
+	TLS          mail.TLSMode   `yaml:"tls"`
+	CA           string         `yaml:"ca" parse:"path"` // PEM file; empty for the system's CAs
+	ServerName   string         `yaml:"server_name"`
 }
 
-// readMail reads and validates the mail section of the config file.
-func readMail(s *strict.Section, dir string, secrets map[string]string) Mail {
-	sub, ok := s.Subsection("mail")
-	if !ok {
-		return Mail{}
-	}
-	m := Mail{
-		Server: sub.Text("server"), From: sub.Text("from"), ReplyTo: sub.Text("reply_to"), User: sub.Text("user"), Secret: readSecretName(sub, "secret", secrets),
-		Templates: resolvePath(dir, sub.Text("templates")), Language: sub.Text("language"), EHLO: sub.Text("ehlo"), OAuth: readMailOAuth(sub),
-	}
-	if m.Server == "" {
-		sub.AddProblem("server", "is missing; write host:port of your mail server, e.g. smtp.example.net:587")
-	} else if err := api.CheckCalled(m.Server); err != nil {
-		sub.AddProblem("server", "%s; write host:port of your mail server, e.g. smtp.example.net:587", err)
+// SetDefaults implements strict.Defaulter.
+func (m *Mail) SetDefaults() { m.Zone = time.UTC }
+
+// CheckSection implements strict.Checker.
+func (m *Mail) CheckSection(s *strict.Section) {
+	if err := api.CheckCalled(m.Server); err != nil && m.Server != "" {
+		s.AddProblem("server", "%s; write host:port of your mail server, e.g. smtp.example.net:587", err)
 	}
 	for _, a := range []struct{ key, value string }{{"from", m.From}, {"reply_to", m.ReplyTo}} {
 		if _, err := netmail.ParseAddress(a.value); err != nil && (a.value != "" || a.key == "from") {
-			sub.AddProblem(a.key, "%q is not a mail address; write one such as noc@example.net or NOC <noc@example.net>", a.value)
+			s.AddProblem(a.key, "%q is not a mail address; write one such as noc@example.net or NOC <noc@example.net>", a.value)
 		}
 	}
 	if (m.User == "") != (m.Secret == "") {
-		sub.AddProblem("user", "and secret must be set together; write both, or neither")
+		s.AddProblem("user", "and secret must be set together; write both, or neither")
 	}
 	if m.OAuth != nil && m.User == "" {
-		sub.AddProblem("user", "is missing; with oauth write the mailbox as user, and name the client secret under secret")
+		s.AddProblem("user", "is missing; with oauth write the mailbox as user, and name the client secret under secret")
+	}
+	if m.OAuth != nil && (!isHTTPURL(m.OAuth.TokenURL) || !strings.HasPrefix(m.OAuth.TokenURL, "https://")) {
+		s.AddProblem("oauth.token_url", "is not an HTTPS URL such as https://login.microsoftonline.com/TENANT/oauth2/v2.0/token")
 	}
 	if !regexp.MustCompile(`^([\w.-]{0,253}|\[[\w.:]+\])$`).MatchString(m.EHLO) {
-		sub.AddProblem("ehlo", "%q is not a host name; write one such as n1.example.net", m.EHLO)
+		s.AddProblem("ehlo", "%q is not a host name; write one such as n1.example.net", m.EHLO)
 	}
-	m.readTLS(sub, dir)
-	sub.DecodeKey("staff_only", &m.StaffOnly)
+	m.checkTLS(s)
 	linkEmails := !m.StaffOnly
-	sub.DecodeKey("link_emails", &linkEmails)
+	s.DecodeKey("link_emails", &linkEmails)
 	m.NoLinkEmails = !linkEmails
-	zone := sub.Text("time_zone")
-	var err error
-	if m.Zone, err = time.LoadLocation(zone); err != nil || zone == "Local" {
+	if m.Zone == time.Local {
 		// Reject "Local", because the local time zone may differ between nodes.
-		sub.AddProblem("time_zone", "%q is not a known time zone; write one such as Europe/Paris", zone)
+		s.AddProblem("time_zone", unknownZone, "Local")
 	}
-	sub.RejectUnknownKeys()
-	return m
 }
 
-func (m *Mail) readTLS(sub *strict.Section, dir string) {
-	m.TLS = mail.TLSMode(strings.ToLower(sub.Text("tls")))
-	m.CA = resolvePath(dir, sub.Text("ca"))
-	m.ServerName = sub.Text("server_name")
+func (m *Mail) checkTLS(s *strict.Section) {
+	m.TLS = mail.TLSMode(strings.ToLower(string(m.TLS)))
 	host, _, _ := net.SplitHostPort(m.Server) // The caller validates Server.
 	switch {
 	case m.TLS == "", m.TLS == mail.StartTLS, m.TLS == mail.ImplicitTLS:
 	case m.TLS != mail.NoTLS:
-		sub.AddProblem("tls", "is %q; write starttls, implicit or none", m.TLS)
+		s.AddProblem("tls", "is %q; write starttls, implicit or none", m.TLS)
 	case m.CA != "" || m.ServerName != "":
-		sub.AddProblem("tls", "is none, so no certificate is checked; remove either tls, or ca and server_name")
+		s.AddProblem("tls", "is none, so no certificate is checked; remove either tls, or ca and server_name")
 	case m.User != "" && !plaintext.IsLoopback(host):
-		sub.AddProblem("tls", "is none, which would send the password unencrypted; remove either tls, or user and secret")
+		s.AddProblem("tls", "is none, which would send the password unencrypted; remove either tls, or user and secret")
 	}
 }
 
@@ -109,23 +100,6 @@ func (m Mail) loadRootCAs() (*x509.CertPool, error) {
 		return nil, fmt.Errorf("cannot use mail.ca %q: it has no PEM certificate", m.CA)
 	}
 	return pool, nil
-}
-
-// readMailOAuth reads and validates the oauth section. It returns nil if there is none.
-func readMailOAuth(s *strict.Section) *mail.OAuth {
-	sub, ok := s.Subsection("oauth")
-	if !ok {
-		return nil
-	}
-	o := &mail.OAuth{TokenURL: sub.Text("token_url"), ClientID: sub.Text("client_id"), Scope: sub.Text("scope")}
-	if !isHTTPURL(o.TokenURL) || !strings.HasPrefix(o.TokenURL, "https://") {
-		sub.AddProblem("token_url", "is not an HTTPS URL such as https://login.microsoftonline.com/TENANT/oauth2/v2.0/token")
-	}
-	if o.ClientID == "" {
-		sub.AddProblem("client_id", "is missing; write the application's client ID")
-	}
-	sub.RejectUnknownKeys()
-	return o
 }
 
 // loadTemplates returns the configured mail templates. If they are invalid, it returns the built-in

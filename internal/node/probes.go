@@ -14,22 +14,18 @@ import (
 // Probes configures whether this node sends ICMP echo requests to customers' links while it is the
 // leader.
 type Probes struct {
-	Enabled bool
+	Enabled bool `yaml:"enabled"`
 	// SourceAddress and SourceIPv6 are the source addresses of the requests. The kernel chooses the
 	// source for an address family that has none.
-	SourceAddress, SourceIPv6 netip.Addr
+	SourceAddress netip.Addr `yaml:"source_address" parse:"source"`
+	SourceIPv6    netip.Addr `yaml:"source_address_ipv6" parse:"source"`
 }
 
 func (p Probes) newNetwork() probes.Network { return probes.NewNetwork(p.SourceAddress, p.SourceIPv6) }
 
-func readProbes(s *strict.Section) Probes {
-	var p Probes
-	if sub, ok := s.Subsection("probes"); ok {
-		sub.DecodeKey("enabled", &p.Enabled)
-		p.SourceAddress, p.SourceIPv6 = readSourceAddresses(sub, "source_address")
-		sub.RejectUnknownKeys()
-	}
-	return p
+// CheckSection implements strict.Checker.
+func (p *Probes) CheckSection(s *strict.Section) {
+	checkSourceAddresses(s, "source_address", p.SourceAddress, p.SourceIPv6)
 }
 
 func (w *wiring) newProber() *probes.Prober {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"strconv"
 
 	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/api/rest"
@@ -14,80 +13,49 @@ import (
 
 // REST configures the HTTPS and JSON gateway to the API. It is disabled if Listen is empty.
 type REST struct {
-	Listen   string // host:port
-	Webhooks []Webhook
+	Listen   string    `yaml:"listen" parse:"listen"` // host:port
+	Webhooks []Webhook `yaml:"webhooks"`
 }
 
 // Webhook is an inbound webhook, with the key of its secret in Config.Secrets. Hook.Secret is
 // filled in when the node starts.
 type Webhook struct {
 	webhook.Hook
-	SecretName string
+	SecretName string `yaml:"secret" parse:"secret"`
 }
 
-// readREST reads and validates the rest section of the config file.
-func readREST(s *strict.Section, secrets map[string]string) REST {
-	sub, ok := s.Subsection("rest")
-	if !ok {
-		return REST{}
-	}
-	r := REST{Listen: readListenAddress(sub, "listen", DefaultREST)}
+// SetDefaults implements strict.Defaulter.
+func (r *REST) SetDefaults() { r.Listen = DefaultREST }
+
+// CheckSection implements strict.Checker.
+func (r *REST) CheckSection(s *strict.Section) {
 	names, used := map[string]bool{}, map[string]string{}
-	for _, one := range sub.List("webhooks") {
-		w := readWebhook(one, secrets)
+	for i, w := range r.Webhooks {
 		if names[w.Name] && w.Name != "" {
-			one.AddProblem("name", "%q is already used by another webhook", w.Name)
+			s.AddProblem(itemKey("webhooks", i, "name"), "%q is already used by another webhook", w.Name)
 		}
 		names[w.Name] = true
 		// With a shared secret, a request signed for one webhook could be replayed to another.
 		if other, twice := used[w.SecretName]; twice && w.SecretName != "" {
-			one.AddProblem("secret", "is also the secret of webhook %s; give each its own", other)
+			s.AddProblem(itemKey("webhooks", i, "secret"), "is also the secret of webhook %s; give each its own", other)
 		}
 		used[w.SecretName] = w.Name
-		r.Webhooks = append(r.Webhooks, w)
 	}
-	sub.RejectUnknownKeys()
-	return r
 }
 
-func readWebhook(s *strict.Section, secrets map[string]string) Webhook {
-	w := Webhook{
-		Hook: webhook.Hook{
-			Name: readName(s, "name"), Kind: webhook.Kind(s.Text("kind")), Source: readName(s, "source"), Proof: webhook.Proof(s.Text("auth")), Each: s.Text("each"),
-		},
-		SecretName: s.Text("secret"),
-	}
-	if text := s.Text("per_second"); text != "" {
-		var err error
-		if w.PerSecond, err = strconv.ParseFloat(text, 64); err != nil || w.PerSecond <= 0 {
-			s.AddProblem("per_second", "%q is not a positive number", text)
-			w.PerSecond = 0
-		}
-	}
-	if m, ok := s.Subsection("map"); ok {
-		w.Map = map[string]string{}
-		for _, key := range m.UnreadKeys() {
-			w.Map[key] = m.Text(key)
-		}
-	}
-	_, secretExists := secrets[w.SecretName]
+// CheckSection implements strict.Checker.
+func (w *Webhook) CheckSection(s *strict.Section) {
 	switch {
 	case w.Proof == webhook.Certificate && w.SecretName != "":
 		s.AddProblem("secret", "has no meaning with auth: certificate; leave it out")
-	case w.Proof == webhook.Certificate:
-	case w.SecretName == "":
+	case w.Proof != webhook.Certificate && w.SecretName == "":
 		s.AddProblem("secret", "is missing; write the name of one of the secrets")
-	case !secretExists:
-		// Do not quote the value in the message, because it may be the secret itself.
-		s.AddProblem("secret", "is not the name of one of the secrets of this file")
 	}
 	for _, p := range webhook.Check(w.Hook) {
-		if p.Key != "source" { // readName has already validated source.
+		if p.Key != "source" { // Its tags have already validated it.
 			s.AddProblem(p.Key, "%s", p.Text)
 		}
 	}
-	s.RejectUnknownKeys()
-	return w
 }
 
 // restComponent returns the component that serves the REST gateway and its webhooks. It must be

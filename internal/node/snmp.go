@@ -2,6 +2,7 @@ package node
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -15,49 +16,40 @@ import (
 // SNMP holds the credentials with which this node polls router counters. The zero value disables
 // polling. The secrets are keys of Config.Secrets.
 type SNMP struct {
-	CommunitySecret                     string // for SNMPv2c; empty selects SNMPv3
-	User, PasswordSecret, PrivacySecret string
-	Hash, Cipher                        string // empty selects the default algorithm
+	CommunitySecret string `yaml:"community_secret" parse:"secret"` // for SNMPv2c; empty selects SNMPv3
+	User            string `yaml:"user"`
+	PasswordSecret  string `yaml:"password_secret" parse:"secret"`
+	PrivacySecret   string `yaml:"privacy_secret" parse:"secret"`
+	Hash            string `yaml:"hash" parse:"snmpHash"`
+	Cipher          string `yaml:"cipher" parse:"snmpCipher"` // an empty Hash or Cipher selects the default
 }
 
-// readSNMP reads and validates the snmp section under s.
-func readSNMP(s *strict.Section, secrets map[string]string) SNMP {
-	var c SNMP
-	sub, ok := s.Subsection("snmp")
-	if !ok {
-		return c
-	}
-	c = SNMP{
-		CommunitySecret: readSecretName(sub, "community_secret", secrets), User: sub.Text("user"),
-		PasswordSecret: readSecretName(sub, "password_secret", secrets), PrivacySecret: readSecretName(sub, "privacy_secret", secrets),
-	}
-	c.Hash = readAlgorithm(sub, "hash", snmp.AuthProtocols())
-	c.Cipher = readAlgorithm(sub, "cipher", snmp.PrivacyProtocols())
+// CheckSection implements strict.Checker.
+func (c *SNMP) CheckSection(s *strict.Section) {
 	switch v3 := c.User != "" || c.PasswordSecret != "" || c.PrivacySecret != ""; {
 	case v3 && c.CommunitySecret != "":
-		sub.AddProblem("community_secret", "is for SNMPv2c, but user and passwords are for SNMPv3; configure only one version")
+		s.AddProblem("community_secret", "is for SNMPv2c, but user and passwords are for SNMPv3; configure only one version")
 	case v3 && (c.User == "" || c.PasswordSecret == ""):
-		sub.AddProblem("user", "and password_secret must be set together; e.g. {user: tidegate, password_secret: snmp}")
+		s.AddProblem("user", "and password_secret must be set together; e.g. {user: tidegate, password_secret: snmp}")
 	case !v3 && c.CommunitySecret == "":
-		s.AddProblem("snmp", "has neither user nor community_secret; write {user: tidegate, password_secret: snmp}, or {community_secret: snmp} for SNMPv2c")
+		s.AddProblem("", "has neither user nor community_secret; write {user: tidegate, password_secret: snmp}, or {community_secret: snmp} for SNMPv2c")
 	}
 	if c.PrivacySecret == "" {
 		c.PrivacySecret = c.PasswordSecret
 	}
-	sub.RejectUnknownKeys()
-	return c
 }
 
-// readAlgorithm reads an algorithm name and checks that it is one of the known algorithms. It also
-// accepts Net-SNMP's spellings, such as AES-256-C.
-func readAlgorithm[T any](sub *strict.Section, key string, known map[string]T) string {
-	text := sub.Text(key)
-	name := strings.ToLower(strings.ReplaceAll(text, "-", ""))
-	name = cmp.Or(map[string]string{"aes": "aes128", "sha": "sha1"}[name], name)
-	if _, ok := known[name]; !ok && text != "" {
-		sub.AddProblem(key, "%q is not one of %s", text, strings.Join(slices.Sorted(maps.Keys(known)), ", "))
+// algorithmParser returns a parser for the name of one of the known algorithms. It also accepts
+// Net-SNMP's spellings, such as AES-256-C.
+func algorithmParser[T any](known map[string]T) strict.Parser {
+	return func(text string) (any, error) {
+		name := strings.ToLower(strings.ReplaceAll(text, "-", ""))
+		name = cmp.Or(map[string]string{"aes": "aes128", "sha": "sha1"}[name], name)
+		if _, ok := known[name]; !ok {
+			return name, fmt.Errorf("%q is not one of %s", text, strings.Join(slices.Sorted(maps.Keys(known)), ", "))
+		}
+		return name, nil
 	}
-	return name
 }
 
 // newInboundMeter returns the SNMP meter for traffic that arrives from upstreams, or nil if SNMP is

@@ -35,17 +35,19 @@ const (
 )
 
 // Limits holds the limits that one node applies to each principal. Zero values select the defaults.
+// The tags declare the keys in a node's config file.
 type Limits struct {
 	// Detectors is the calls per second allowed for each detector, by default 10,000. People is the
 	// same limit for each principal that is neither a detector nor a customer, by default 1,000.
 	// Cluster members are exempt. A burst may use two seconds' worth of calls. Opening a stream
 	// counts as one call; the messages on it are limited by the signal queue.
-	Detectors, People float64
+	Detectors float64 `yaml:"detectors" parse:"limit"`
+	People    float64 `yaml:"people" parse:"limit"`
 	// Customers is the calls per second allowed for each principal of a customer. The default
 	// is 20.
 	Customers float64
 	// Streams is the number of streams that one principal may have open. The default is 128.
-	Streams int
+	Streams int `yaml:"streams" parse:"limit"`
 	// Unread limits the total size in bytes of the large responses that one principal has not read
 	// yet. The default is 64 MiB.
 	Unread int64

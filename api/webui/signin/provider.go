@@ -25,22 +25,25 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 )
 
-// Provider is the configuration of an OpenID Connect (OIDC) provider.
+// Provider is the configuration of an OpenID Connect (OIDC) provider. The tags declare the keys in a
+// node's config file.
 type Provider struct {
-	Issuer           string // issuer URL
-	ClientID, Secret string
-	Scopes           []string // scopes in addition to "openid"
+	Issuer   string `yaml:"issuer"` // issuer URL
+	ClientID string `yaml:"client_id" required:"write the client ID that the provider assigned to this web UI"`
+	Secret   string
+	Scopes   []string `yaml:"scopes"` // scopes in addition to "openid"
 	// Name and Groups are the names of the claims that hold the user's name and groups. Dots
 	// separate the levels of a nested claim, as in "realm_access.roles".
-	Name, Groups string
-	Roles        map[string]auth.Role
+	Name   string               `yaml:"name"`
+	Groups string               `yaml:"groups"`
+	Roles  map[string]auth.Role `yaml:"roles" parse:"staffRole"`
 	// Customer is the name of the claim that lists the customers for which an account may act. It
 	// applies only to accounts without a staff role. If it is empty, customers cannot sign in
 	// through the provider.
-	Customer string
+	Customer string `yaml:"customer"`
 	// Customers maps values of the Customer claim to customer IDs. If it is empty, the values are
 	// used as IDs.
-	Customers map[string]string
+	Customers map[string]string `yaml:"customers" parse:"customerID"`
 }
 
 // The defaults of Provider.Name and Provider.Groups. Most providers send these claims.

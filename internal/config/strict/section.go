@@ -52,6 +52,17 @@ func (s *Section) consume(key string) (Pair, bool) {
 	return s.pairs[i], true
 }
 
+// Has reports whether key has a value other than a null, an empty text or an empty list.
+func (s *Section) Has(key string) bool {
+	_, n := lookupKey(s.node, key)
+	return n != nil && (n.Kind == yaml.MappingNode || len(n.Content) > 0 || textOf(n) != "")
+}
+
+// KeepOnly makes the section ignore all keys but the given ones.
+func (s *Section) KeepOnly(keys ...string) {
+	s.pairs = slices.DeleteFunc(s.pairs, func(p Pair) bool { return !slices.Contains(keys, p.Key.Value) })
+}
+
 // Text returns the scalar value of key as it is written. It returns "" if the key is absent, and
 // also records a problem if the value is not a scalar.
 func (s *Section) Text(key string) string {
@@ -73,10 +84,6 @@ func (s *Section) DecodeKey(key string, out any) {
 		s.r.DecodeNode(p.Value, p.Path, out)
 	}
 }
-
-// Path returns the key path of the section, for example "cluster.members[1]". It is empty for the
-// top level.
-func (s *Section) Path() string { return s.path }
 
 // Position returns the position at which the section starts, as FILE:LINE:COLUMN.
 func (s *Section) Position() string {
@@ -117,15 +124,14 @@ func (s *Section) Texts(key string) []Item {
 	return out
 }
 
-// AddProblem records a problem at the value of key, or at the start of the section if the key is missing.
+// AddProblem records a problem at the value of key, which may be a path such as "members[1].id". If
+// the key is empty or missing, the problem is at the start of the enclosing mapping.
 func (s *Section) AddProblem(key, format string, args ...any) {
-	at := s.node
-	for _, p := range s.pairs {
-		if p.Key.Value == key {
-			at = p.Value
-		}
+	_, at := lookupKey(s.node, key)
+	if at == nil {
+		_, at = followPath(s.node, key)
 	}
-	s.r.AddProblem(at, strings.TrimPrefix(s.path+"."+key, "."), format, args...)
+	s.r.AddProblem(at, strings.Trim(s.path+"."+key, "."), format, args...)
 }
 
 // Subsection returns the mapping under key as a Section. It returns false if the key is absent, and also

@@ -3,8 +3,8 @@
 // each with its line, column, key and a suggested fix. Unknown keys are errors, because a misspelt
 // key would otherwise be ignored.
 //
-// The package knows no file's schema. Callers read keys from a Section one by one (as internal/node
-// does), decode into a struct with DecodeNode, or follow protobuf descriptors (internal/config/manifest).
+// The package knows no file's schema. Callers decode into structs with tags (as internal/node does;
+// see DecodeNode), read keys from a Section one by one, or follow protobuf descriptors (package manifest).
 // Package internal/config/spelling defines the syntax of single values.
 package strict
 
@@ -68,6 +68,9 @@ const maxProblems = 100
 
 // Reader parses one file and collects the problems in it.
 type Reader struct {
+	// Parsers holds the parsers that struct tags may name; see DecodeNode.
+	Parsers map[string]Parser
+
 	file       string
 	lineOffset int // number of lines before this part
 	problems   []Problem
@@ -208,7 +211,14 @@ func lookupKey(n *yaml.Node, key string) (k, v *yaml.Node) {
 // FindNode returns the key or list entry at a path such as "links[3].prefix". If the path does not
 // exist, it returns the last node that it found along the path.
 func FindNode(n *yaml.Node, path string) *yaml.Node {
-	at := n
+	at, _ := followPath(n, path)
+	return at
+}
+
+// followPath returns the node that FindNode returns, and its value. For a list entry, they are the
+// same.
+func followPath(n *yaml.Node, path string) (at, value *yaml.Node) {
+	at = n
 	for step := range strings.FieldsFuncSeq(path, func(c rune) bool { return strings.ContainsRune(".[]", c) }) {
 		if n.Kind == yaml.SequenceNode {
 			i, err := strconv.Atoi(step)
@@ -219,11 +229,11 @@ func FindNode(n *yaml.Node, path string) *yaml.Node {
 			at = n
 			continue
 		}
-		key, value := lookupKey(n, step)
+		key, next := lookupKey(n, step)
 		if key == nil {
 			break
 		}
-		at, n = key, value
+		at, n = key, next
 	}
-	return at
+	return at, n
 }

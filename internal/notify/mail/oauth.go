@@ -15,10 +15,12 @@ import (
 // exchangeScope is the scope that Microsoft 365 requires of an application that uses SMTP.
 const exchangeScope = "https://outlook.office365.com/.default"
 
-// OAuth configures XOAUTH2 with the client credentials grant (RFC 6749, section 4.4).
+// OAuth configures XOAUTH2 with the client credentials grant (RFC 6749, section 4.4). The tags
+// declare the keys in a node's config file.
 type OAuth struct {
-	TokenURL, ClientID string
-	Scope              string // defaults to Microsoft 365's scope
+	TokenURL string `yaml:"token_url"`
+	ClientID string `yaml:"client_id" required:"write the application's client ID"`
+	Scope    string `yaml:"scope"` // defaults to Microsoft 365's scope
 }
 
 // accessToken returns the cached token, or requests a new one.
