@@ -85,13 +85,8 @@ func (a *analyzer) harmedSites(o owner, m flowspec.Match) (harmed []netip.Prefix
 	}
 	baseline := a.baselineOf(o, m.Family)
 	check := func(m flowspec.Match) (sites []netip.Prefix) {
-		for i := range baseline.Samples {
-			if s := &baseline.Samples[i]; s.MayMatch(&m) || (s.Count > 1 && matchesAnyLength(s, m)) {
-				sites = append(sites, a.own.destinationOf(s.Dst).site)
-			}
-		}
-		if len(sites) == 0 || signature.SparesServices(baseline, nil, []flowspec.Match{m}) {
-			return nil
+		for _, s := range signature.HarmedSamples(baseline, m) {
+			sites = append(sites, a.own.destinationOf(s.Dst).site)
 		}
 		return space.Fewest(sites)
 	}
@@ -109,15 +104,6 @@ func (a *analyzer) harmedSites(o owner, m flowspec.Match) (harmed []netip.Prefix
 		return sites, true
 	}
 	return check(m), true
-}
-
-// matchesAnyLength reports whether m may match the sample if its length and TCP flags are ignored.
-// A record of several packets shows only their mean length and the union of their flags.
-func matchesAnyLength(s *signature.Sample, m flowspec.Match) bool {
-	m.Components = slices.DeleteFunc(slices.Clone(m.Components), func(c flowspec.Component) bool {
-		return c.Type == flowspec.PacketLength || c.Type == flowspec.TCPFlags
-	})
-	return s.MayMatch(&m)
 }
 
 // baselineOf returns the owner's usual traffic of one family. If the owner's own baseline is

@@ -152,6 +152,11 @@ func sampleFromRecord(r *flow.Record, period time.Duration) signature.Sample {
 	if r.Duration > period {
 		s.Packets *= float64(period) / float64(r.Duration)
 	}
+	if signature.IsSuspectPacket(&s) && !r.Time.IsZero() {
+		// Only their times tell a steady service on an amplifier's port from an earlier attack.
+		s.Last = float64(r.Time.UnixMilli()) / 1000
+		s.First = s.Last - r.Duration.Seconds()
+	}
 	s.Forwarded = r.Status == flow.Forwarded
 	s.Dropped = r.Status == flow.Dropped
 	return s

@@ -1,6 +1,7 @@
 package signature
 
 import (
+	"net/netip"
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -91,4 +92,48 @@ func (d *derivation) fullTransitName() string {
 		}
 	}
 	return ""
+}
+
+// HarmedSamples returns the samples of a baseline that a provider's discard of m would drop, or nil
+// if every service in the baseline would keep working. It is the test for all addresses that such a
+// filter covers, whether they are attacked or not.
+func HarmedSamples(baseline Window, m flowspec.Match) []*Sample {
+	// A record of several packets shows only their mean length and the union of their flags.
+	anyLength := m
+	anyLength.Components = slices.DeleteFunc(slices.Clone(m.Components), func(c flowspec.Component) bool {
+		return c.Type == flowspec.PacketLength || c.Type == flowspec.TCPFlags
+	})
+	var hit []*Sample
+	for i := range baseline.Samples {
+		if s := &baseline.Samples[i]; s.MayMatch(&m) || (s.Count > 1 && s.MayMatch(&anyLength)) {
+			hit = append(hit, s)
+		}
+	}
+	matches := []flowspec.Match{m}
+	var declared []flowspec.Match
+	if hasSteadySender(hit, baseline.Seconds) {
+		declared = matches // Otherwise the responses from an amplifier's port would not count.
+	}
+	if SparesServices(baseline, declared, matches) {
+		return nil
+	}
+	return hit
+}
+
+// hasSteadySender reports whether a source recurs among the samples of a baseline of the given
+// length, unless the samples' times show that such sources sent only one burst.
+func hasSteadySender(samples []*Sample, seconds float64) bool {
+	packets := map[netip.Addr]uint32{}
+	for _, s := range samples {
+		packets[s.Src] += max(s.Count, 1)
+	}
+	var recurring timeSpread
+	for _, s := range samples {
+		if packets[s.Src] > 1 {
+			recurring = recurring.including(&annotatedSample{Sample: *s})
+		}
+	}
+	// A few samples can be close in time by chance.
+	isBurst := !recurring.undated && recurring.samples >= minBurstSamples && recurring.seconds() <= min(steadyAmplifierShare*seconds, maxBurstSeconds)
+	return recurring.samples > 0 && !isBurst
 }
