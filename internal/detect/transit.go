@@ -20,7 +20,10 @@ type transit struct {
 	capacity, load float64
 	full           bool
 	fullFor        float64 // seconds for which the circuit has been full
-	age            float64 // seconds since the last measurement
+	// drainsFor is the number of seconds for which the longest analysis window still includes a time
+	// at which the circuit was full.
+	drainsFor float64
+	age       float64 // seconds since the last measurement
 	// calmLoad is a moving average of the load while the circuit was not full and had no victims.
 	// It is 0 if there has been no such time.
 	calmLoad float64
@@ -114,7 +117,10 @@ func (d *Detector) openTransitAnomalies(elapsed float64) {
 		}
 		t.fullFor += elapsed
 		t.members = nil
-		if !t.full {
+		t.drainsFor = max(t.drainsFor-elapsed, 0)
+		if t.full {
+			t.drainsFor = longWindow
+		} else {
 			t.fullFor = 0
 			t.signatures = nil
 		}
@@ -225,6 +231,16 @@ func (s *customerState) matchedRate() (total signature.Rate) {
 // customer's baseline traffic.
 func (n *networkState) anyTransitFull() bool {
 	return slices.ContainsFunc(n.transits, func(t *transit) bool { return t.full })
+}
+
+// secondsWithoutTransitLoss returns for how many of the latest seconds, up to longWindow, no transit
+// circuit has been full.
+func (n *networkState) secondsWithoutTransitLoss() float64 {
+	seconds := float64(longWindow)
+	for _, t := range n.transits {
+		seconds = min(seconds, longWindow-t.drainsFor)
+	}
+	return seconds
 }
 
 // transitFilledWithin reports whether a transit circuit is full that has filled up within the given

@@ -52,6 +52,27 @@ func (l *closedLoop) crossTransit(left float64, toVictim, toNeighbour []sim.Stre
 	}
 }
 
+// TestLossOnFullTransitDoesNotCountAgainstRule checks that a discard stays while its connections stall
+// behind a full transit circuit, and is revised if they still stall once the circuit has room.
+func TestLossOnFullTransitDoesNotCountAgainstRule(t *testing.T) {
+	flood := ackFlood(700)
+	l := newClosedLoop(t, 1e9)
+	l.stalled = func() bool { return l.passingShare(flood) == 0 }
+	l.installDiscard(t, "proto tcp dport 443 len 700", flood)
+	run := func(seconds int, load float64) {
+		for range seconds {
+			l.SetTransits([]*pb.TransitLoad{{Upstream: "a", CapacityBitsPerSecond: 100e9, BitsPerSecond: load, Full: load == 100e9}})
+			l.run(1, flood)
+		}
+	}
+	run(40, 100e9)
+	if l.passingShare(flood) > 0 {
+		t.Fatalf("the discard was revised while the circuit was full, want it kept; rule changes: %+v", l.history)
+	}
+	run(40, 40e9)
+	l.wantRevision(t, "make no progress")
+}
+
 // transitFiller returns 2.6 Gbps of TCP (6) or UDP (17) from the given number of sources, or from
 // spoofed ones if that is 0. Together with the baseline traffic it fills the transit circuit.
 func transitFiller(protocol uint8, sources uint64) sim.Stream {

@@ -166,7 +166,8 @@ func (a *analysis) serviceTrends(attack *attackState, p *attackSignal, matches [
 		onPorts = append(onPorts, m)
 	}
 	exposed := func(s *sample) bool { return anyContains(attack.targets, s.destination()) && s.matches(onPorts) }
-	seconds := p.life.FilteredFor - lifecycle.SettleTime
+	// A full transit circuit stalls connections whatever the rule does.
+	seconds := min(p.life.FilteredFor-lifecycle.SettleTime, a.network.secondsWithoutTransitLoss())
 	samples := map[serviceID]int{}
 	for _, s := range a.customer.anomaly.reference.responsive.Samples {
 		if !exposed(&s) {
