@@ -114,7 +114,7 @@ wire: build ## score real applications on a flooded line, in about 25 minutes (r
 	done; exit $$status
 
 .PHONY: national
-national: build ## score the defence of 200 customers behind a flooded transit circuit, in 13 minutes (root; SEED='1 2', NATIONAL='--only 3')
+national: build ## score the defence of 200 customers behind a flooded transit circuit, in 25 minutes (root; SEED='1 2', NATIONAL='--only 3')
 	.ci/setup
 	status=0; for seed in $(or $(SEED),1); do \
 	  rm -rf bin/national/seed-$$seed; \

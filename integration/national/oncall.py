@@ -4,44 +4,34 @@ import time
 from typing import Callable
 
 from lab import Lab
-from model import Rule
 
-REQUEST_COMMAND = re.compile(r"tidegate upstream request ([\w.-]*\w)")
-FILTER_LINE = re.compile(r"^\s*(dst \S+.*?) => (?:discard|rate ([\d.]+)([kMG]?)bps)", re.MULTILINE)
-UNITS = {"": 1, "k": 1e3, "M": 1e6, "G": 1e9}
+SEND_COMMAND = re.compile(r"tidegate upstream request ([\w.-]*\w) --send")
 WAIT_SECONDS = 30  # The guide says to send a new request if the circuit is still full after this time.
 
 
 class OnCall:
-    """Each command and each message to the provider is one step. The provider applies every filter at once, outside its FlowSpec quota."""
+    """Each command is one step."""
 
     def __init__(self, lab: Lab):
-        self.lab, self.steps, self.filters = lab, 0, frozenset()
+        self.lab, self.steps = lab, 0
 
-    def run(self, *args: str) -> str:
-        """Runs a command, and logs and returns its output."""
-        self.steps += 1
-        done = self.lab.cli(*args, check=False)
-        with open("oncall.log", "a") as log:
-            print("$ tidegate", *args, f"\n{done.stdout}{done.stderr}", file=log)
-        return done.stdout
-
-    def respond(self, is_full: Callable[[], bool], deadline: float) -> None:
-        """Looks at the circuit that a page names, and forwards requests until it has room. Without such a page, the person does nothing."""
+    def respond(self, is_full: Callable[[str], bool], deadline: float) -> None:
+        """Runs the command that a page names until its circuit has room. Without such a page, the person does nothing."""
         texts = [text for _, alert in list(self.lab.pages.values()) for text in alert["annotations"].values()]
-        named = REQUEST_COMMAND.search("\n".join(texts))
-        if not named:
-            return
-        self.run("upstream", "show", named[1])
-        while is_full() and time.monotonic() < deadline:
-            self.forward(self.run("upstream", "request", named[1]))
+        names = sorted(set(SEND_COMMAND.findall("\n".join(texts))))
+        while names and time.monotonic() < deadline:
+            for name in names:
+                self.send(name)
             next_request = time.monotonic() + WAIT_SECONDS
-            while is_full() and time.monotonic() < next_request:
+            while (names := list(filter(is_full, names))) and time.monotonic() < next_request:
                 time.sleep(1)
 
-    def forward(self, request: str) -> None:
-        """Sends a request to the provider, who applies its filters unchanged."""
+    def ask_once(self) -> None:
+        """Sends the request of every circuit, as a person does who has merely noticed the load."""
+        for circuit in self.lab.network.circuits:
+            self.send(circuit.name)
+
+    def send(self, name: str) -> None:
+        """Has tidegate send a circuit's request to the provider."""
         self.steps += 1
-        self.filters |= {
-            Rule(match, float(rate or 0) * UNITS[unit]) for match, rate, unit in FILTER_LINE.findall(request)
-        }
+        self.lab.transcribe("oncall.log", "upstream", "request", name, "--send", "--yes")
