@@ -75,6 +75,9 @@ func (s *upstreamService) ReportLoad(ctx context.Context, req *pb.ReportLoadRequ
 	}
 	load := record.LinkLoad{Upstream: u.Name, Rate: rate, At: s.deps.Now(), Over: over, Source: by.Principal().Who()}
 	s.ctrl.ReportLoad(load)
+	latest, _ := upstream.LoadOf(u, s.ctrl.Loads(), load.At)
+	load.Speed = latest.Speed
+	u = load.Present(u)
 	arrives := cmp.Or(format.RateIfKnown(8*float64(rate)), "nothing") + " arrives"
 	if u.Capacity == 0 {
 		return &pb.ReportLoadResponse{Text: fmt.Sprintf("%s from %s; %s", arrives, u.Name, noCapacityText)}, nil
@@ -131,7 +134,9 @@ func (s *upstreamService) upstreamStatuses(ctx context.Context, loads []record.L
 		return out
 	}
 	asked, peers := upstream.RequestedRoutes(st), delivery.CollectSessions(s.queryAllNodes(ctx, wanted.Part{}))
-	for _, u := range all {
+	for _, stated := range all {
+		load, known := upstream.LoadOf(stated, loads, now)
+		u := load.Present(stated)
 		one := &pb.UpstreamStatus{
 			Name: u.Name, Asn: uint32(u.ASN), CapacityBitsPerSecond: 8 * float64(u.Capacity), Routes: uint32(len(asked[u.Name])),
 			MaxRoutes: uint32(u.MaxRoutes), Effect: "full", RefusesBlackholes: !u.TakesBlackholes(),
@@ -143,8 +148,9 @@ func (s *upstreamService) upstreamStatuses(ctx context.Context, loads []record.L
 			one.Diverts = new(true)
 		}
 		var cautions []string
-		load, known := upstream.LoadOf(u, loads, now)
 		switch {
+		case u.Capacity < stated.Capacity:
+			cautions = append(cautions, fmt.Sprintf("its routers report a speed of only %s, instead of the capacity of %s", u.Capacity, stated.Capacity))
 		case u.Capacity == 0:
 			cautions = append(cautions, noCapacityText)
 		case known:
@@ -174,6 +180,7 @@ func (s *upstreamService) upstreamStatuses(ctx context.Context, loads []record.L
 		}
 		for _, r := range st.ProviderRouters(u) {
 			peer, problems := providerPeerStatus(st, r, peers.ByRouter[r.Name])
+			problems = append(problems, st.RulesLeftOut(u, r, one.GetFull())...)
 			one.Flowspec = append(one.Flowspec, peer)
 			cautions = append(cautions, problems...)
 		}
@@ -204,11 +211,12 @@ func (s *Server) transitLoads(st *policy.State) []*pb.TransitLoad {
 	var out []*pb.TransitLoad
 	now := s.deps.Now()
 	for u := range st.Upstreams() {
+		load, known := upstream.LoadOf(u, s.ctrl.Loads(), now)
+		u = load.Present(u)
 		if u.Capacity == 0 {
 			continue
 		}
 		one := &pb.TransitLoad{Upstream: u.Name, CapacityBitsPerSecond: 8 * float64(u.Capacity)}
-		load, known := upstream.LoadOf(u, s.ctrl.Loads(), now)
 		if known && now.Sub(load.At) <= record.LoadFreshness {
 			one.BitsPerSecond = 8 * float64(load.Rate)
 			one.Full = st.Fills(load)

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"fmt"
 	"net/netip"
 	"slices"
 
@@ -11,7 +10,6 @@ import (
 	"github.com/tidegate/tidegate/api/internal/delivery"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
-	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/record"
@@ -32,16 +30,13 @@ func upstreamSessionProto(router string, peers []*pb.Peer) *pb.UpstreamSession {
 }
 
 // providerPeerStatus returns the session and rules of one FlowSpec peer of an upstream, and any
-// cautions about that peer.
+// cautions about its sessions.
 func providerPeerStatus(st *policy.State, r *inventory.Router, peers []*pb.Peer) (out *pb.ProviderPeer, cautions []string) {
 	out = &pb.ProviderPeer{Session: upstreamSessionProto(r.Name, peers), Quota: uint32(st.Room(r).RoutesStop)}
 	sent := map[flowspec.Key]bool{}
-	omitted := 0
 	for _, rule := range st.ProviderRules(r) {
 		if rule.Omitted == "" {
 			sent[rule.Rule.Match.Key()] = true
-		} else {
-			omitted++
 		}
 		if len(out.GetRules()) < maxListedRoutes {
 			out.Rules = append(out.Rules, providerRuleProto(rule))
@@ -53,9 +48,6 @@ func providerPeerStatus(st *policy.State, r *inventory.Router, peers []*pb.Peer)
 	}
 	if slices.ContainsFunc(peers, func(p *pb.Peer) bool { return p.GetRefused() > 0 }) {
 		cautions = append(cautions, "a node is withholding rules: see tidegate rules --router "+r.Name)
-	}
-	if omitted > 0 {
-		cautions = append(cautions, fmt.Sprintf("%s does not get %s", r.Name, format.Plural(omitted, "rule")))
 	}
 	return out, cautions
 }

@@ -145,7 +145,8 @@ var layers = []layer{
 		path: "internal/node",
 		may: []string{
 			"cmd/tidegate/defaults", "internal/config/manifest", // for what the default policies would do
-			"policy", // for the callback that finds a mitigation's incident
+			"policy",           // for the callback that finds a mitigation's incident
+			"policy/inventory", // for the callback that finds the index of an upstream's interface
 			"api", "api/auth", "api/auth/pki", "api/webui", "api/webui/signin", "api/rest",
 			"api/webhook", "bgp", "bgp/flowspec", "bgp/remote", "bgp/wanted", "controller",
 			"internal/monitor/certwatch", "internal/config/strict", "internal/flow", "internal/flow/clickhouse", "internal/collector", "internal/flow/nfdump",

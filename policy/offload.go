@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"iter"
 	"maps"
+	"net/netip"
 	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/record"
+	"github.com/tidegate/tidegate/policy/space"
 )
 
 // Offloaded yields the announced mitigations that have offloads, by ID.
@@ -59,14 +61,15 @@ func (s *State) ProviderRules(r *inventory.Router, trials ...*record.Mitigation)
 		byID[m.ID] = m
 	}
 	maps.DeleteFunc(byID, func(_ record.MitigationID, m *record.Mitigation) bool {
-		_, asked := s.offloadReliefAt(r, m)
+		_, asked := s.offloadAt(r, m)
 		return !asked
 	})
 	var rules []record.ProviderRule
+	aggregates := s.Aggregates()
 	for _, m := range byID {
-		relief, _ := s.offloadReliefAt(r, m)
+		o, _ := s.offloadAt(r, m)
 		own := append(m.OffloadableRules(), m.RulesSuppressedByLocalMitigations(byID)...)
-		rules = append(rules, record.FitRulesToProfile(m, own, relief, prof)...)
+		rules = append(rules, record.FitRulesToProfile(m, splitRulesAt(aggregates, own), o, prof)...)
 	}
 	type heldRule struct {
 		holder *record.Mitigation
@@ -107,21 +110,51 @@ func (s *State) ProviderClaims(router string, k flowspec.Key) []record.Claim {
 	return claims
 }
 
-// offloadReliefAt reports whether m is currently offloaded to the provider's router r, and returns
-// the rate that the offload is expected to remove from the transit circuit.
-func (s *State) offloadReliefAt(r *inventory.Router, m *record.Mitigation) (relief flowspec.BytesPerSecond, asked bool) {
+// offloadAt returns the offload of m that is in force at the provider's router r, and whether there
+// is one. If several upstreams share the router, it returns the one with the most relief.
+func (s *State) offloadAt(r *inventory.Router, m *record.Mitigation) (offload record.Offload, asked bool) {
 	forGroup := len(m.Groups) == 0 || slices.Contains(m.Groups, r.Group)
 	if !forGroup || !r.Speaks(m.Family()) {
-		return 0, false
+		return offload, false
 	}
 	for _, o := range m.Offloads {
 		u, known := s.Upstream(o.Upstream)
-		if known && !o.Lifted && slices.Contains(u.FlowSpec, r.Name) {
-			relief = max(relief, o.Relief)
+		if known && !o.Lifted && slices.Contains(u.FlowSpec, r.Name) && o.Relief >= offload.Relief {
+			offload = o
 			asked = true
 		}
 	}
-	return relief, asked
+	return offload, asked
+}
+
+// SplitAtAggregates divides p into prefixes of which none crosses the boundary of one of the
+// aggregates, which must not overlap. A provider accepts only rules inside a registered or announced
+// prefix (RFC 8955 section 6), and BGP does not report that it has rejected one.
+func SplitAtAggregates(aggregates []netip.Prefix, p netip.Prefix) []netip.Prefix {
+	var inside []netip.Prefix
+	for _, aggregate := range aggregates {
+		if space.Inside(aggregate, p) {
+			inside = append(inside, aggregate)
+		}
+	}
+	if len(inside) == 0 {
+		return []netip.Prefix{p}
+	}
+	return append(inside, space.Subtract([]netip.Prefix{p}, inside)...)
+}
+
+// splitRulesAt applies SplitAtAggregates to the destinations of the rules.
+func splitRulesAt(aggregates []netip.Prefix, rules []flowspec.Rule) []flowspec.Rule {
+	var out []flowspec.Rule
+	for _, rule := range rules {
+		destination, _ := rule.Match.Destination()
+		for _, part := range SplitAtAggregates(aggregates, destination) {
+			if match, err := rule.Match.WithDestination(part); err == nil {
+				out = append(out, flowspec.Rule{Match: match, Actions: rule.Actions})
+			}
+		}
+	}
+	return out
 }
 
 // withProviderRoutes returns the routes for our own routers together with those for providers, in

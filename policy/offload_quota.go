@@ -92,6 +92,9 @@ func (q *providerQuota) admitOrOmitRule(index int) {
 	if rule.Omitted == "" && record.RateOf(&rule.Rule) > 0 && len(q.placed) < q.maxRules {
 		rule.Omitted = q.admitStricterRules(&rule.Rule)
 	}
+	if rule.Omitted == "" && record.RateOf(&rule.Rule) > 0 {
+		rule.Omitted = q.preserveMergedDiscards(rule.Rule.Match)
+	}
 	if rule.Omitted == "" {
 		rule.Omitted, rule.OverQuota = q.reserveQuota(rule.Rule)
 	}
@@ -118,6 +121,50 @@ func (q *providerQuota) admitStricterRules(limit *flowspec.Rule) string {
 		}
 	}
 	return ""
+}
+
+// preserveMergedDiscards keeps a rate limit with the given match from undoing a merged rule. The
+// limit's longer destination gives it precedence (RFC 8955 section 5.1), so the traffic that both
+// match needs a discard that comes first. It returns the reason why the limit must be omitted, or
+// "" if it can be sent.
+func (q *providerQuota) preserveMergedDiscards(limit flowspec.Match) string {
+	for i := range q.rules {
+		part := &q.rules[i]
+		if part.Merged == nil || part.Rule.Match.Disjoint(limit) || flowspec.Compare(part.Rule.Match, limit) < 0 {
+			continue
+		}
+		q.admitOrOmitRule(i)
+		if part.Omitted != "" {
+			continue
+		}
+		shared := record.ProviderRule{Mitigation: part.Mitigation, Merged: part.Merged, Rule: part.Rule}
+		shared.Rule.Match = narrowedBy(part.Rule.Match, limit)
+		precedes := flowspec.Compare(shared.Rule.Match, limit) < 0
+		if limit.Inside(part.Rule.Match) || !precedes || len(q.profile.Check(shared.Rule)) > 0 {
+			return fmt.Sprintf("this rate limit would undo the discard of the merged rule of M%d", part.Mitigation.ID)
+		}
+		if q.placed[shared.Rule.Match.Key()] {
+			continue
+		}
+		if omitted, _ := q.reserveQuota(shared.Rule); omitted != "" {
+			return fmt.Sprintf("this rate limit depends on a discard for the merged rule of M%d, which is not sent: %s", part.Mitigation.ID, omitted)
+		}
+		q.ordered = append(q.ordered, shared)
+	}
+	return ""
+}
+
+// narrowedBy returns m with the destination of the match other, and with those components of other
+// whose types m lacks.
+func narrowedBy(m, other flowspec.Match) flowspec.Match {
+	m.Components = slices.DeleteFunc(slices.Clone(m.Components), func(c flowspec.Component) bool { return c.Type == flowspec.DestinationPrefix })
+	for _, c := range other.Components {
+		if _, has := m.Component(c.Type); !has {
+			m.Components = append(m.Components, c)
+		}
+	}
+	slices.SortFunc(m.Components, func(a, b flowspec.Component) int { return cmp.Compare(a.Type, b.Type) })
+	return m
 }
 
 // reserveQuota allocates quota for rule. It returns "" on success, or the reason why the rule must

@@ -176,6 +176,7 @@ var (
 		{record.MergedRule{}, ""},
 		{record.Coverage{}, ""},
 		{record.BaselineCheck{}, ""},
+		{record.Arrival{}, ""},
 		{record.ScrubberCheck{}, ""},
 		{record.DiversionRate{}, ""},
 

@@ -141,10 +141,14 @@ func (s *State) Asked(k flowspec.Key, router string) []string {
 	})
 }
 
-// Fills reports whether the load l reaches FullShare of its upstream's capacity.
+// Fills reports whether the load l reaches FullShare of its upstream's present capacity.
 func (s *State) Fills(l record.LinkLoad) bool {
 	u, ok := s.Upstream(l.Upstream)
-	return ok && u.Capacity > 0 && l.Rate >= record.FullShare*u.Capacity
+	if !ok {
+		return false
+	}
+	capacity := l.Present(u).Capacity
+	return capacity > 0 && l.Rate >= record.FullShare*capacity
 }
 
 // Unrelieved returns a refusal if earlier blackholes have failed to relieve the full circuit that l

@@ -36,6 +36,7 @@ const (
 
 // CircuitReading is the leader's current knowledge of the circuit to one upstream.
 type CircuitReading struct {
+	// Upstream has the capacity that the circuit has now.
 	Upstream *inventory.Upstream
 	// Load is the latest measurement. It is the zero value if there is none.
 	Load record.LinkLoad
@@ -48,6 +49,9 @@ type CircuitReading struct {
 	FloodsUnknown string
 	// ProviderRules and Blackholes count the FlowSpec rules and the routes that the provider gets.
 	ProviderRules, Blackholes int
+	// LeftOut is a clause that says which rules the provider of the full circuit does not get, and
+	// why. It is empty if the provider gets all of them.
+	LeftOut string
 	// Overloaded lists the starts of the recent seconds in which, according to the flow samples,
 	// floods filled the circuit and displaced usual traffic.
 	Overloaded []time.Time
@@ -250,6 +254,9 @@ func (t *tickPass) updateCircuit(r *incidentRecord, reading *CircuitReading) {
 	recovered := t.hasCircuitRecovered(c)
 	r.updateCircuitPage(reading, filled, recovered, t.now)
 	in.Status, in.Assessment = assessCircuit(t.state, in, filled, t.now)
+	if reading.LeftOut != "" {
+		in.Assessment.Evidence += " Router " + reading.LeftOut + "."
+	}
 	in.Need = StatusWithReason{in.GetStatus(), TransitFullCode}.legacyNeed()
 	r.needsPromptSave = r.needsPromptSave || before == nil || providerHasRulesOrBlackholes(before) != providerHasRulesOrBlackholes(c)
 	if recovered && !providerHasRulesOrBlackholes(c) {
@@ -332,8 +339,12 @@ func timeFull(c *pb.CongestedCircuit) (total time.Duration) {
 	return total
 }
 
-// isCircuitPageDue reports whether the circuit has been full for fullBeforePage within fullWindow.
+// isCircuitPageDue reports whether the circuit has been full for fullBeforePage within fullWindow,
+// or has filled again although the provider gets as many rules as it can take.
 func (r *incidentRecord) isCircuitPageDue(reading *CircuitReading) bool {
+	if reading.LeftOut != "" && hasFilledAgain(r.overview) {
+		return true
+	}
 	// tidegate asks a provider only after it has learned that the circuit is full. A long average
 	// that lies mostly before that moment cannot show whether asking has helped. A circuit that fills
 	// repeatedly has had that time, and would otherwise never page.
@@ -341,6 +352,21 @@ func (r *incidentRecord) isCircuitPageDue(reading *CircuitReading) bool {
 	isFirstAverage := middle.Before(r.filledAt) && r.overview.GetHarmedFor().AsDuration() < 2*reading.Load.Over
 	awaitsEffect := !reading.Upstream.MonitoredOnly() && reading.Load.Over > Step && isFirstAverage
 	return timeFull(r.overview.GetCircuit()) >= fullBeforePage && !awaitsEffect
+}
+
+// hasFilledAgain reports whether the circuit had room between its latest period of full load and an
+// earlier one. A shorter gap than overloadFreshness may be no more than a gap in the samples.
+func hasFilledAgain(in *pb.Incident) bool {
+	periods := in.GetCircuit().GetFullPeriods()
+	var recorded time.Duration
+	for i, p := range periods {
+		recorded += durationOf(p)
+		if i > 0 && p.GetFrom().AsTime().Sub(periods[i-1].GetUntil().AsTime()) >= overloadFreshness {
+			return true
+		}
+	}
+	// The periods before the fullWindow remain only in the total.
+	return in.GetHarmedFor().AsDuration()-recorded >= time.Second
 }
 
 // hasCircuitRecovered reports whether the circuit has not been full for longer than a pulse wave

@@ -331,3 +331,34 @@ func TestTimelineOfOverloadedCircuitDoesNotBeginWithRoom(t *testing.T) {
 		t.Errorf("timeline = %v, want only the event %q", timeline, want)
 	}
 }
+
+// TestCircuitThatFillsAgainPagesAtOnceIfRulesAreLeftOut checks that the page does not wait for 30
+// seconds of full load if the provider can take no more rules, and that it says why.
+func TestCircuitThatFillsAgainPagesAtOnceIfRulesAreLeftOut(t *testing.T) {
+	t.Parallel()
+	const leftOut = "peer does not get 2 rules: the quota of 8 rules is used up"
+	for name, row := range map[string]struct {
+		pause   time.Duration // after an earlier pulse; 0 if there was none
+		leftOut string
+		pages   bool
+	}{
+		"the first pulse":       {0, leftOut, false},
+		"the second pulse":      {40 * time.Second, leftOut, true},
+		"after a long pause":    {10 * time.Minute, leftOut, true},
+		"the provider has room": {40 * time.Second, "", false},
+	} {
+		w := newTestLeader(t)
+		w.addUpstream()
+		if row.pause > 0 {
+			w.holdLoad(10, 10*time.Second)
+			w.holdLoad(4, row.pause)
+		}
+		w.now = w.now.Add(5 * time.Second)
+		reading := w.reading(10, 5*time.Second)
+		reading.LeftOut = row.leftOut
+		in := w.observe(reading)
+		if pages := in.GetCircuit().GetPagedAt() != nil; pages != row.pages || !strings.Contains(in.GetAssessment().GetEvidence(), row.leftOut) {
+			t.Errorf("%s: pages = %t with evidence %q, want %t with %q", name, pages, in.GetAssessment().GetEvidence(), row.pages, row.leftOut)
+		}
+	}
+}

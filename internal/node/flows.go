@@ -23,6 +23,7 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/bystander"
 	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
 	"github.com/tidegate/tidegate/internal/monitor/outbound"
+	"github.com/tidegate/tidegate/policy/inventory"
 )
 
 // Flows configures the store from which this node queries flow records. At most one store is
@@ -193,9 +194,10 @@ func (w *wiring) newBystanderChecker(store flow.Store, reports *collectorhealth.
 }
 
 // newTransitSampler returns the analyzer of the traffic on full transit circuits.
-func (w *wiring) newTransitSampler(store flow.Store, log *slog.Logger) *sampler.Sampler {
+func (w *wiring) newTransitSampler(store flow.Store, indexOf func(inventory.UpstreamRouter) string, log *slog.Logger) *sampler.Sampler {
 	return sampler.New(sampler.Deps{
 		Cluster: w.controller, Store: store, Collectors: collector.Stores(store), Now: wallClock(), Logger: log.With("part", "transit"),
+		InterfaceIndex: indexOf,
 	})
 }
 

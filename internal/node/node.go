@@ -40,6 +40,7 @@ import (
 	"github.com/tidegate/tidegate/internal/monitor/scrubber"
 	"github.com/tidegate/tidegate/internal/monitor/upstream"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/inventory"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -292,8 +293,9 @@ func (w *wiring) buildComponents() ([]component, error) {
 	if err != nil {
 		return nil, err
 	}
-	transits := w.newTransitSampler(store, log)
-	loads := upstream.NewWatcher(upstream.Deps{
+	var loads *upstream.Watcher
+	transits := w.newTransitSampler(store, func(r inventory.UpstreamRouter) string { return loads.InterfaceIndex(r) }, log)
+	loads = upstream.NewWatcher(upstream.Deps{
 		Cluster: w.controller, Routers: w.newInboundMeter(), Store: store, Incidents: incidents, Analyses: transits, Logger: log.With("part", "upstreams"),
 		Now: wallClock(),
 	})

@@ -25,12 +25,12 @@ func edgeAndUpstreamDocs() []inventory.Document {
 	}
 }
 
-// TestApplyPlanWarnsAboutUpstreamDocuments checks that the plan warns about an upstream without a
-// capacity, even if the apply changes nothing, and about an upstream router that no upstream uses.
+// TestApplyPlanWarnsAboutUpstreamDocuments checks that the plan warns about an upstream that drops
+// blackholes, even if the apply changes nothing, and about an upstream router that no upstream uses.
 func TestApplyPlanWarnsAboutUpstreamDocuments(t *testing.T) {
 	docs := edgeAndUpstreamDocs()
 	if u, ok := docs[1].(*inventory.Upstream); ok {
-		u.Capacity = 0
+		u.RPKI = inventory.RPKIOrigin
 	}
 	w := finalizedWorld(t)
 	for _, code := range []reason.Code{reason.Applied, reason.Unchanged} {
@@ -38,7 +38,7 @@ func TestApplyPlanWarnsAboutUpstreamDocuments(t *testing.T) {
 		if d.Verdict.Reason.Code != code || len(d.Plan.Cautions) != 1 {
 			t.Fatalf("verdict = %+v, cautions = %q, want %s and 1 caution", d.Verdict, d.Plan.Cautions, code)
 		}
-		expectText(t, reason.Reason{Text: d.Plan.Cautions[0]}, "upstream transit-a has no capacity")
+		expectText(t, reason.Reason{Text: d.Plan.Cautions[0]}, "upstream transit-a drops blackhole routes")
 	}
 	// Delete the upstream, docs[1], which leaves its router unused. Then delete the router,
 	// docs[0].

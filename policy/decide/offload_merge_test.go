@@ -45,8 +45,21 @@ func mergingUpstream(merge bool) *inventory.Upstream {
 }
 
 // newNetwork returns a network with a 10 Gbps circuit to the provider. If merge is true, the rules
-// for several victims may be merged into wider ones for the provider.
+// for several victims may be merged into wider ones for the provider. The safeguards limit those to
+// a /20 or a /40, so that a flood needs several.
 func newNetwork(t *testing.T, merge bool) *network {
+	t.Helper()
+	n := newDefaultNetwork(t, merge)
+	n.mustApply(t, safeguardsWith(limitDiscards))
+	return n
+}
+
+func limitDiscards(sg *inventory.Safeguards) {
+	sg.Widest.Discard = inventory.Widths{IPv4: 20, IPv6: 40}
+}
+
+// newDefaultNetwork is like newNetwork, but keeps the default safeguards.
+func newDefaultNetwork(t *testing.T, merge bool) *network {
 	t.Helper()
 	n := &network{world: &world{t: t, s: policy.NewState(), now: noon(), by: "operator/alice"}, t: t, reports: map[record.MitigationID]record.AttackReport{}}
 	n.baseline = func(inventory.CustomerID, flowspec.Match) record.BaselineEffect { return record.BaselineSpared }
@@ -388,7 +401,10 @@ func TestWithdrawalRemovesCustomerFromMergedRule(t *testing.T) {
 func TestMergedRuleObeysSafeguards(t *testing.T) {
 	for want, change := range map[string]func(*inventory.Safeguards){
 		"[10.0.0.0/21 10.0.8.0/21 10.0.16.0/21 10.0.24.0/21 10.0.32.0/21 10.0.40.0/21]": func(sg *inventory.Safeguards) { sg.Widest.Discard.IPv4 = 21 },
-		"[10.0.0.0/20 10.0.16.0/20]": func(sg *inventory.Safeguards) { sg.MaxPieces = 2 },
+		"[10.0.0.0/20 10.0.16.0/20]": func(sg *inventory.Safeguards) {
+			limitDiscards(sg)
+			sg.MaxPieces = 2
+		},
 		"[10.0.0.0/20]": func(sg *inventory.Safeguards) {
 			sg.ApprovalAddresses = int(decide.BlastRadius(pfxs("10.0.0.0/20"), attack.Action{Kind: attack.Discard}))
 		},
@@ -446,7 +462,7 @@ func TestSteadyCarpetBombingKeepsItsProviderRules(t *testing.T) {
 
 // TestPropertyMergedRulesCoverOnlyPermittedAddresses plays random floods, loads and changes. After
 // each step, no part of a merged rule may reach protected or unofficial space, exceed the quota or
-// the safeguards, or reach an address that a change has ruled out or whose baseline it harms.
+// an aggregate, or reach an address that a change has ruled out or whose baseline it harms.
 func TestPropertyMergedRulesCoverOnlyPermittedAddresses(t *testing.T) {
 	seeds := uint64(60)
 	if testing.Short() {
@@ -455,7 +471,8 @@ func TestPropertyMergedRulesCoverOnlyPermittedAddresses(t *testing.T) {
 	checked := 0
 	for seed := range seeds {
 		r := rand.New(rand.NewPCG(seed, 8))
-		n := newNetwork(t, true)
+		n := newDefaultNetwork(t, true)
+		n.mustApply(t, &inventory.Network{Name: "own", Aggregates: pfxs("10.0.0.0/19", "10.0.32.0/19")})
 		// The customers from c56 on are never attacked, and have no baseline or a harmed one.
 		n.baseline = func(id inventory.CustomerID, _ flowspec.Match) record.BaselineEffect {
 			switch id {
@@ -508,8 +525,8 @@ func (n *network) checkMergedRules(when string, forbidden map[int]string) (check
 	peer, _ := n.s.Router("peer-a")
 	for _, rule := range n.s.ProviderRules(peer) {
 		destination, _ := rule.Rule.Match.Destination()
-		if len(n.s.ProtectedOverlapping(destination)) > 0 || len(n.s.BeyondOfficial([]netip.Prefix{destination})) > 0 || destination.Bits() < 20 {
-			n.t.Fatalf("%s: rule %s reaches protected or unofficial space, or is wider than /20", when, rule.Rule)
+		if len(n.s.ProtectedOverlapping(destination)) > 0 || len(n.s.BeyondOfficial([]netip.Prefix{destination})) > 0 || destination.Bits() < 19 {
+			n.t.Fatalf("%s: rule %s reaches protected or unofficial space, or is wider than an aggregate", when, rule.Rule)
 		}
 		if rule.Merged == nil {
 			continue

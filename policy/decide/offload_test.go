@@ -237,12 +237,13 @@ func TestInvalidFlowSpecProviderDocumentsAreRefused(t *testing.T) {
 	validating := providerPeer(100)
 	validating.Validation = inventory.ValidationIBGP9117
 	filtersOnly := func(name, peer string) *inventory.Upstream {
-		return &inventory.Upstream{Name: name, ASN: 64510, FlowSpec: []string{peer}}
+		return &inventory.Upstream{Name: name, ASN: 64510, Capacity: 10 * gbps, FlowSpec: []string{peer}}
 	}
 	// The keys are parts of the expected violations. The router up-1 is one of our own, and a
 	// policy requests blackholes from transit-a.
 	for want, document := range map[string]inventory.Document{
 		"only within one AS":          validating,
+		"would never get a rule":      &inventory.Upstream{Name: "transit-c", ASN: 64510, FlowSpec: []string{"peer-a"}},
 		"there is no router":          filtersOnly("transit-c", "nobody"),
 		"one of your own routers":     filtersOnly("transit-c", "up-1"),
 		"accepts no blackhole routes": filtersOnly("transit-a", "peer-a"),

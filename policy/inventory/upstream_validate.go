@@ -39,6 +39,11 @@ func (d *Upstream) Validate() []reason.Violation {
 		c.addViolation("capacity", "the document has no effect: it has neither a capacity nor blackhole or FlowSpec settings",
 			"write the capacity of the circuits to monitor, such as 100Gbps, or add tag and communities, or flowspec")
 	}
+	lacksInterface := func(r UpstreamRouter) bool { return r.Interface == "" }
+	if len(d.FlowSpec) > 0 && d.Capacity == 0 && (len(d.Routers) == 0 || slices.ContainsFunc(d.Routers, lacksInterface)) {
+		c.addViolation("capacity", "the provider would never get a rule: without a capacity, its circuits never count as full",
+			"write their total capacity, such as 100Gbps")
+	}
 	if d.Capacity != 0 && !(d.Capacity >= minCapacity && d.Capacity <= maxThreshold) {
 		// The negated comparison also rejects NaN.
 		c.addViolation("capacity", fmt.Sprintf("%s is not a plausible capacity for transit circuits of a provider", d.Capacity),

@@ -69,10 +69,6 @@ func (inv *Inventory) upstreamWarnings(d *Upstream) []string {
 	add := func(format string, args ...any) {
 		out = append(out, fmt.Sprintf("upstream %s ", d.Name)+fmt.Sprintf(format, args...))
 	}
-	if d.Capacity == 0 {
-		add("has no capacity, so its circuits never count as full and no policy uses it; " +
-			"write their total capacity, such as capacity: 100Gbps")
-	}
 	if !d.TakesBlackholes() {
 		return out
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy/attack"
+	"github.com/tidegate/tidegate/policy/inventory"
 )
 
 // An upstream blackhole sacrifices some addresses to protect all others behind the same transit
@@ -39,6 +40,20 @@ type LinkLoad struct {
 	// Relieved is the entry time at which Source last reported the circuit as not full. It is zero
 	// if this leader has received no such report.
 	Relieved time.Time `level:"4"`
+	// Speed is the total speed that the routers report for the circuit's interfaces that are up. It
+	// is 0 if that is unknown, or if the measured load disproves it.
+	Speed flowspec.BytesPerSecond `level:"9"`
+}
+
+// Present returns the document u of the load's upstream, with the capacity that the circuit has now:
+// the lower of the stated capacity and the reported speed, as far as they are known.
+func (l LinkLoad) Present(u *inventory.Upstream) *inventory.Upstream {
+	if l.Speed == 0 || (u.Capacity > 0 && u.Capacity <= l.Speed) {
+		return u
+	}
+	present := *u
+	present.Capacity = l.Speed
+	return &present
 }
 
 // AsksAllOf reports whether the blackhole request of m to the named upstream covers all the traffic

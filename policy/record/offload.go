@@ -22,6 +22,10 @@ type Offload struct {
 	Since  time.Time               `level:"6"`
 	Hold   Hold                    `level:"6"` // Hold.Step is unused
 	Lifted bool                    `level:"6"` // true while suspended for a probe
+	// Episode identifies the latest period of full load in which the flood was known to run, by the
+	// time at which the circuit last had room before it. The provider's quota goes to the latest
+	// episode first. The field is zero until floods compete for the quota.
+	Episode time.Time `level:"9"`
 }
 
 // OffloadSettles is the time that a provider is given to distribute and install rules before a full

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 	"sort"
+	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/profile"
@@ -17,8 +18,10 @@ import (
 
 // MergedRule asks a provider to discard one match toward prefixes that may span several customers.
 // It takes the place of the victims' own rules in the provider's quota, and is never sent to our
-// own routers. It is stored in the mitigation of one of the victims, called its holder, and is in
-// force only while that mitigation is offloaded to the provider.
+// own routers. It also carries a match that had to be widened for the provider's profile, because
+// that needs the same checks of the baselines. It is stored in the mitigation of one of the
+// victims, called its holder, and is in force only while that mitigation is offloaded to the
+// provider.
 type MergedRule struct {
 	Upstream string         `level:"8"`
 	Match    flowspec.Match `level:"8"` // has no destination
@@ -34,6 +37,12 @@ type MergedRule struct {
 	// Suspended is true once the rule has been withdrawn from the provider. The other fields then
 	// record what it covered last.
 	Suspended bool `level:"8"`
+	// ArrivingSince is the time from which floods that the rule should stop have kept arriving over
+	// the full circuit. It is zero if none do.
+	ArrivingSince time.Time `level:"9"`
+	// Ineffective lists the former destinations that brought no relief. The rule does not cover
+	// them again, so that their victims' own rules are sent.
+	Ineffective []netip.Prefix `level:"9"`
 }
 
 // Coverage describes the addresses of one customer that a match covers or could cover.
@@ -66,6 +75,15 @@ type BaselineCheck struct {
 	// other upstreams.
 	SeenAt   []string `level:"8"`
 	AbsentAt []string `level:"8"`
+	// Arrivals has an element for each upstream whose full load the flow samples account for.
+	Arrivals []Arrival `level:"9"`
+}
+
+// Arrival lists the official prefixes toward which a flood may still arrive from an upstream,
+// according to the flow samples.
+type Arrival struct {
+	Upstream string         `level:"9"`
+	Targets  []netip.Prefix `level:"9"`
 }
 
 // Bystanders returns the customers that r covers although they are not attacked.
@@ -176,13 +194,16 @@ func MergedProviderRules(holder *Mitigation, r *MergedRule, own []ProviderRule, 
 			rules = append(rules, flowspec.Rule{Match: match, Actions: []flowspec.Action{flowspec.Discard()}})
 		}
 	}
-	out := FitRulesToProfile(holder, rules, 0, prof)
+	out := FitRulesToProfile(holder, rules, Offload{}, prof)
 	for i := range out {
 		out[i].Merged = r
 		for j := range own {
 			if out[i].ReplacesRule(&own[j]) {
 				out[i].Relief += own[j].Relief
 				out[i].weight += own[j].weight
+				if own[j].episode.After(out[i].episode) {
+					out[i].episode = own[j].episode
+				}
 			}
 		}
 	}

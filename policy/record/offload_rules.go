@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/profile"
@@ -25,13 +26,16 @@ type ProviderRule struct {
 	Omitted string
 	// OverQuota is true if the rule is omitted only because the router's quota is used up.
 	OverQuota bool
+	// Unsupported is true if the rule is omitted because the router's profile cannot express it.
+	Unsupported bool
 	// Merged is set if the rule is a part of a merged rule. Mitigation is then the holder of that
 	// rule, and Replaces lists the mitigations whose floods this part stops.
 	Merged   *MergedRule
 	Replaces []MitigationID
 
 	// weight is the rule's claim to the quota. It equals Relief unless LevelWeights has raised it.
-	weight flowspec.BytesPerSecond
+	weight  flowspec.BytesPerSecond
+	episode time.Time // see Offload.Episode
 }
 
 // OffloadableStep returns the step of m whose rules a provider could enforce: a discard or a rate
@@ -62,8 +66,9 @@ func (m *Mitigation) OffloadableRules() []flowspec.Rule {
 	return rules
 }
 
-// CompareProviderRules orders rules by their claim to the provider's quota. A part of a merged rule
-// precedes the rules that it replaces. Parts without a known victim come last, the widest first.
+// CompareProviderRules orders rules by their claim to the provider's quota: by episode, and then
+// by relief. A part of a merged rule precedes the rules that it replaces. Parts without a known
+// victim come last, the widest first.
 func CompareProviderRules(a, b ProviderRule) int {
 	rank := func(r *ProviderRule) int {
 		switch {
@@ -75,7 +80,7 @@ func CompareProviderRules(a, b ProviderRule) int {
 		destination, _ := r.Rule.Match.Destination()
 		return 1 + destination.Bits()
 	}
-	return cmp.Or(cmp.Compare(b.weight, a.weight), cmp.Compare(rank(&a), rank(&b)), cmp.Compare(a.Mitigation.ID, b.Mitigation.ID))
+	return cmp.Or(b.episode.Compare(a.episode), cmp.Compare(b.weight, a.weight), cmp.Compare(rank(&a), rank(&b)), cmp.Compare(a.Mitigation.ID, b.Mitigation.ID))
 }
 
 // RulesSuppressedByLocalMitigations returns the rules of m that are withheld from our own routers
@@ -100,15 +105,16 @@ func (m *Mitigation) RulesSuppressedByLocalMitigations(atProvider map[Mitigation
 
 // FitRulesToProfile adapts the rules of m to a provider's profile. A rule may be split or omitted,
 // but is never widened. Each part of a split rate limit gets the whole rate, since one part may
-// carry all the legitimate traffic. Our own routers enforce the total.
-func FitRulesToProfile(m *Mitigation, rules []flowspec.Rule, relief flowspec.BytesPerSecond, prof *profile.Profile) []ProviderRule {
+// carry all the legitimate traffic. Our own routers enforce the total. The rules share the relief of
+// the offload o.
+func FitRulesToProfile(m *Mitigation, rules []flowspec.Rule, o Offload, prof *profile.Profile) []ProviderRule {
 	addresses := 0.0
 	for i := range rules {
 		addresses += destinationAddressCount(&rules[i])
 	}
 	var out []ProviderRule
 	for _, rule := range rules {
-		share := relief * flowspec.BytesPerSecond(destinationAddressCount(&rule)/addresses)
+		share := o.Relief * flowspec.BytesPerSecond(destinationAddressCount(&rule)/addresses)
 		rule.Actions = trafficRateActions(rule.Actions)
 		pieces := []flowspec.Rule{rule}
 		var err error
@@ -116,7 +122,7 @@ func FitRulesToProfile(m *Mitigation, rules []flowspec.Rule, relief flowspec.Byt
 			pieces, err = prof.Split(rule)
 		}
 		if err != nil {
-			out = append(out, ProviderRule{Mitigation: m, Rule: rule, Relief: share, Omitted: err.Error()})
+			out = append(out, ProviderRule{Mitigation: m, Rule: rule, Relief: share, Omitted: err.Error(), Unsupported: true})
 			continue
 		}
 		for _, piece := range pieces {
@@ -126,6 +132,7 @@ func FitRulesToProfile(m *Mitigation, rules []flowspec.Rule, relief flowspec.Byt
 	}
 	for i := range out {
 		out[i].weight = out[i].Relief
+		out[i].episode = o.Episode
 	}
 	return out
 }

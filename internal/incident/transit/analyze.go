@@ -85,7 +85,7 @@ func (h *History) Analyze(in *Input) *Analysis {
 	}
 	out := &Analysis{
 		Upstream: in.Upstream.Name, From: in.From, To: in.To, Since: h.since,
-		Received: received, Usual: a.usual.WireBits(), HasBaseline: in.Baseline.Seconds > 0,
+		Received: received, Capacity: 8 * float64(in.Upstream.Capacity), Usual: a.usual.WireBits(), HasBaseline: in.Baseline.Seconds > 0,
 	}
 	out.Filters = a.collectFilters()
 	out.Floods = a.describeFloods()

@@ -8,6 +8,7 @@
 package bystander
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -160,22 +161,34 @@ func (c *Checker) check(ctx context.Context, s *policy.State, now time.Time) []r
 }
 
 // locateFlood records in the check which circuits carry a flood of its match toward its customers,
-// and which do not. A network with one circuit needs no such evidence.
+// which do not, and toward which official prefixes it still arrives. A network with one circuit needs
+// only the last.
 func (c *Checker) locateFlood(s *policy.State, check *record.BaselineCheck) {
-	upstreams := slices.Collect(s.Upstreams())
-	if c.deps.Analysis == nil || len(upstreams) < 2 {
+	if c.deps.Analysis == nil {
 		return
 	}
 	isSameFlood := func(f transit.Flood) bool {
 		isTarget := func(one record.Coverage) bool { return slices.Contains(f.Customers, one.Customer) }
 		return !f.Match.Disjoint(check.Match) && slices.ContainsFunc(check.Customers, isTarget)
 	}
+	upstreams := slices.Collect(s.Upstreams())
 	for _, u := range upstreams {
-		switch a := c.deps.Analysis(u.Name); {
-		case !a.Attributed:
+		a := c.deps.Analysis(u.Name)
+		explainsLoad := a.HasBaseline && a.Received >= minSampledLoad*cmp.Or(a.Capacity, 8*float64(u.Capacity))
+		if explainsLoad {
+			arrival := record.Arrival{Upstream: u.Name}
+			for _, f := range a.Floods {
+				if f.Owner == transit.OwnerCustomer && isSameFlood(f) {
+					arrival.Targets = append(arrival.Targets, f.Targets...)
+				}
+			}
+			check.Arrivals = append(check.Arrivals, arrival)
+		}
+		switch {
+		case !a.Attributed || len(upstreams) < 2:
 		case slices.ContainsFunc(a.Floods, isSameFlood):
 			check.SeenAt = append(check.SeenAt, u.Name)
-		case a.HasBaseline && a.Received >= minSampledLoad*8*float64(u.Capacity):
+		case explainsLoad:
 			check.AbsentAt = append(check.AbsentAt, u.Name)
 		}
 	}
@@ -253,20 +266,9 @@ func (c *Checker) baselinesOf(ctx context.Context, s *policy.State, customer inv
 	return baselines
 }
 
-// effectOn returns the effect of discarding the match on a customer with the given baselines. It
-// applies the test that the detector applies to a victim's own rules.
+// effectOn returns the effect of discarding the match on a customer with the given baselines.
 func effectOn(baselines []signature.Window, match flowspec.Match) record.BaselineEffect {
-	matches := []flowspec.Match{match}
-	harms := func(w signature.Window) bool {
-		// Spares ignores traffic from the ports of amplifiers unless it is declared or lasts for a
-		// while. Collectors do not tell the times of their samples, so a sender that recurs must
-		// count as a service, such as a device that is polled by SNMP.
-		var declared []flowspec.Match
-		if hasRecurringSender(w, &match) {
-			declared = matches
-		}
-		return !signature.SparesServices(w, declared, matches)
-	}
+	harms := func(w signature.Window) bool { return len(signature.HarmedSamples(w, match)) > 0 }
 	switch {
 	case slices.ContainsFunc(baselines, harms):
 		return record.BaselineHarmed
@@ -274,18 +276,4 @@ func effectOn(baselines []signature.Window, match flowspec.Match) record.Baselin
 		return record.BaselineSpared
 	}
 	return record.BaselineUnknown
-}
-
-// hasRecurringSender reports whether one source has sent several sampled packets of the match.
-func hasRecurringSender(w signature.Window, match *flowspec.Match) bool {
-	seen := map[netip.Addr]bool{}
-	for i := range w.Samples {
-		if s := &w.Samples[i]; s.MayMatch(match) {
-			if seen[s.Src] || s.Count > 1 {
-				return true
-			}
-			seen[s.Src] = true
-		}
-	}
-	return false
 }

@@ -1,6 +1,7 @@
 package upstream
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -17,6 +18,10 @@ import (
 // observeInterval is the time between two updates of the incidents of congested circuits. It equals
 // the shortest interval at which the load is measured.
 const observeInterval = routerPollInterval
+
+// leftOutGrace is the time that the leader gets to find room for new rules at a provider before they
+// count as left out. It decides once a second, and may have to check baselines first.
+const leftOutGrace = 3 * time.Second
 
 // minSampledShare is the share of a circuit's load that its flow samples must show before they can
 // rule out a flood. Sampling error is far smaller than the rest, so less means that flow records are
@@ -52,6 +57,7 @@ func (w *Watcher) observeCircuits(_ context.Context, now time.Time) {
 			blackholes = RequestedRoutes(st)
 		}
 		load, measured := LoadOf(u, loads, now)
+		u = load.Present(u)
 		if measured && w.deps.Incidents.SuspectsCircuit(u) {
 			w.deps.Analyses.Suspect(u.Name)
 		}
@@ -62,10 +68,30 @@ func (w *Watcher) observeCircuits(_ context.Context, now time.Time) {
 		readings = append(readings, incident.CircuitReading{
 			Upstream: u, Load: load, Estimated: load.Source == FromFlows, Floods: floodsOf(analysis), FloodsUnknown: whyInconclusive(st, analysis, load),
 			ProviderRules: countProviderRules(st, u), Blackholes: len(blackholes[u.Name]), Overloaded: analysis.Overloaded,
-			SampledUntil: sampledUntil(u, analysis, load),
+			SampledUntil: sampledUntil(u, analysis, load), LeftOut: w.lastinglyLeftOut(st, u, st.Fills(load), now),
 		})
 	}
 	w.deps.Incidents.ObserveCircuits(st, readings, now)
+}
+
+// lastinglyLeftOut returns the value of CircuitReading.LeftOut.
+func (w *Watcher) lastinglyLeftOut(st *policy.State, u *inventory.Upstream, full bool, now time.Time) string {
+	var clauses []string
+	if full {
+		for _, r := range st.ProviderRouters(u) {
+			clauses = append(clauses, st.RulesLeftOut(u, r, true)...)
+		}
+	}
+	if len(clauses) == 0 {
+		delete(w.leftOutSince, u.Name)
+		return ""
+	}
+	since := cmp.Or(w.leftOutSince[u.Name], now)
+	w.leftOutSince[u.Name] = since
+	if now.Sub(since) < leftOutGrace {
+		return ""
+	}
+	return clauses[0]
 }
 
 // whyInconclusive returns the reason why the absence of a flood from an analysis does not show that

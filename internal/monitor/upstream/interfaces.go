@@ -11,10 +11,14 @@ import (
 
 // SelectInterfaces returns the sampled interfaces through which the upstream's traffic enters. It
 // returns false unless the document names an interface for each of its routers, and all of them are
-// among the sampled ones.
-func SelectInterfaces(st *policy.State, u *inventory.Upstream, sampled []flow.Interface) (selected []flow.Interface, complete bool) {
+// among the sampled ones. The argument indexOf is Watcher.InterfaceIndex, or nil. It identifies the
+// interfaces that the document names but the samples only number.
+func SelectInterfaces(st *policy.State, u *inventory.Upstream, sampled []flow.Interface, indexOf func(inventory.UpstreamRouter) string) (selected []flow.Interface, complete bool) {
 	for _, r := range u.Routers {
 		wanted := candidateInterfaces(r)
+		if indexOf != nil && indexOf(r) != "" {
+			wanted = append(wanted, placesOfIndex(st, r, indexOf(r))...)
+		}
 		i := slices.IndexFunc(sampled, func(in flow.Interface) bool {
 			return slices.ContainsFunc(placesOf(st, in), func(at flow.Place) bool { return slices.Contains(wanted, at) })
 		})
@@ -24,6 +28,18 @@ func SelectInterfaces(st *policy.State, u *inventory.Upstream, sampled []flow.In
 		selected = append(selected, sampled[i])
 	}
 	return selected, len(selected) > 0
+}
+
+// placesOfIndex returns the names under which samples may refer to the interface of r by its ifIndex.
+func placesOfIndex(st *policy.State, r inventory.UpstreamRouter, index string) []flow.Place {
+	var out []flow.Place
+	for _, at := range candidateInterfaces(r) {
+		out = append(out, flow.PlaceOf(at.Router, index))
+	}
+	if router, known := st.Router(r.Router); known {
+		out = append(out, flow.PlaceOf(r.Agent(router.Address).Addr().String(), index))
+	}
+	return out
 }
 
 // placesOf returns the names by which a document may refer to a sampled interface. The router may

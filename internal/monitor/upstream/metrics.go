@@ -48,11 +48,13 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 		gauge := func(d *prometheus.Desc, v float64) {
 			ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, u.Name)
 		}
+		load, known := LoadOf(u, loads, time.Now())
+		u = load.Present(u)
 		if u.Capacity > 0 { // Omit an unknown capacity, because any load would exceed 90 % of zero.
 			gauge(c.capacity, 8*float64(u.Capacity))
 		}
 		gauge(c.routes, float64(len(asked[u.Name])))
-		if load, known := LoadOf(u, loads, time.Now()); known && leads {
+		if known && leads {
 			gauge(c.load, 8*float64(load.Rate))
 		}
 	}

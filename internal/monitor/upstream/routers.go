@@ -59,6 +59,7 @@ func (w *Watcher) sumInterfaceLoads(u *inventory.Upstream, addresses map[string]
 		}
 	}
 	begin := now
+	speedKnown := true
 	var counted []snmp.Port // Ports are deduplicated by the interface name that the router reports.
 	for _, r := range u.Routers {
 		if r.Interface == "" {
@@ -72,12 +73,16 @@ func (w *Watcher) sumInterfaceLoads(u *inventory.Upstream, addresses map[string]
 			incomplete = r.Router + " " + problem
 			continue
 		}
+		w.setIndex(r, one.Index)
 		link := snmp.Port{Agent: p.Agent, Interface: one.Name}
 		if slices.Contains(counted, link) { // Two BGP sessions with the provider share this link.
 			continue
 		}
 		counted = append(counted, link)
 		sum.Rate += one.Rate
+		speed, known := w.speeds.credibleSpeed(link, one, now)
+		sum.Speed += speed
+		speedKnown = speedKnown && known
 		if one.At.Before(sum.At) {
 			sum.At = one.At
 		}
@@ -85,6 +90,23 @@ func (w *Watcher) sumInterfaceLoads(u *inventory.Upstream, addresses map[string]
 			begin = from
 		}
 	}
+	if !speedKnown || incomplete != "" {
+		sum.Speed = 0
+	}
 	sum.Over = sum.At.Sub(begin)
 	return sum, ports, incomplete
+}
+
+func (w *Watcher) setIndex(r inventory.UpstreamRouter, index string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.indexes[r] = index
+}
+
+// InterfaceIndex returns the ifIndex that the router has reported for the interface of r, or "" if
+// this node has not polled it.
+func (w *Watcher) InterfaceIndex(r inventory.UpstreamRouter) string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.indexes[r]
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/internal/monitor/upstream"
 	"github.com/tidegate/tidegate/internal/router/telemetry/snmp"
@@ -20,6 +21,7 @@ import (
 // does not respond.
 type fakeRouters struct {
 	gigabits map[string]float64
+	speeds   map[string]float64 // a negative speed means that the port is down
 	asked    []snmp.Port
 }
 
@@ -30,7 +32,11 @@ func (r *fakeRouters) Load(p snmp.Port, now time.Time) (snmp.Load, string) {
 	if !known {
 		return snmp.Load{}, "does not answer"
 	}
-	return snmp.Load{Name: strings.TrimSuffix(p.Interface, ".0"), Rate: flowspec.BytesPerSecond(rate * 1e9 / 8), At: now.Add(-2 * time.Second), Over: 10 * time.Second}, ""
+	speed := r.speeds[p.Agent.String()+" "+p.Interface]
+	return snmp.Load{
+		Name: strings.TrimSuffix(p.Interface, ".0"), Rate: flowspec.BytesPerSecond(rate * 1e9 / 8), At: now.Add(-2 * time.Second), Over: 10 * time.Second,
+		Speed: flowspec.BytesPerSecond(max(speed, 0) * 1e9 / 8), Down: speed < 0, Index: "7",
+	}, ""
 }
 
 func (r *fakeRouters) Close() {}
@@ -93,4 +99,62 @@ func TestUpstreamLoadIsSumOfSNMPLinkLoads(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestCircuitIsFullAtItsPresentSpeed checks which speeds replace the stated capacity of 100 Gbps.
+func TestCircuitIsFullAtItsPresentSpeed(t *testing.T) {
+	t.Parallel()
+	const at1, at2 = "192.0.2.11:161 ae1", "192.0.2.11:161 ae2"
+	for _, row := range []struct {
+		name           string
+		load           float64 // of ae1; ae2 is idle
+		speed1, speed2 float64
+		want           bool
+	}{
+		{"both bundles are whole", 50, 50, 50, false},
+		{"one bundle is down", 50, 50, -1, true},
+		{"it has also lost a member", 25, 25, -1, true},
+		{"one speed is unknown", 50, 50, 0, false},
+		{"the load disproves the speed", 50, 10, -1, false},
+		{"the ports are faster than the capacity", 95, 100, 100, true},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			t.Parallel()
+			faketime.Test(t, func(t *testing.T) {
+				u := transit("transit-a", "")
+				u.Routers = []inventory.UpstreamRouter{{Router: "edge1", Interface: "ae1"}, {Router: "edge1", Interface: "ae2"}}
+				c := newCluster(t, time.Now(), u, &inventory.Router{Name: "edge1", Address: netip.MustParseAddr("192.0.2.11")})
+				c.Lead("n1")
+				routers := &fakeRouters{gigabits: map[string]float64{at1: row.load, at2: 0}, speeds: map[string]float64{at1: row.speed1, at2: row.speed2}}
+				startWatcher(t, upstream.Deps{Cluster: c.Node("n1"), Routers: routers})
+				time.Sleep(1500 * time.Millisecond)
+				synctest.Wait()
+				load, known := upstream.LoadOf(u, c.Node("n1").Loads(), time.Now())
+				if got := c.Node("n1").State().Fills(load); !known || got != row.want {
+					t.Errorf("Fills(%+v) = %t, want %t", load, got, row.want)
+				}
+			})
+		})
+	}
+}
+
+// TestNamedInterfaceIsFoundByItsIndex checks that samples which only number their interfaces are
+// attributed to a circuit once the router has reported the index of its interface.
+func TestNamedInterfaceIsFoundByItsIndex(t *testing.T) {
+	t.Parallel()
+	faketime.Test(t, func(t *testing.T) {
+		edge := &inventory.Router{Name: "edge1", Address: netip.MustParseAddr("192.0.2.11")}
+		u := transit("transit-a", "")
+		u.Routers = []inventory.UpstreamRouter{{Router: edge.Name, Interface: "ae1"}}
+		c := newCluster(t, time.Now(), u, edge)
+		c.Lead("n1")
+		w := startWatcher(t, upstream.Deps{Cluster: c.Node("n1"), Routers: &fakeRouters{gigabits: map[string]float64{"192.0.2.11:161 ae1": 1}}})
+		time.Sleep(1500 * time.Millisecond)
+		synctest.Wait()
+		sampled := []flow.Interface{{Exporter: edge.Address, Index: 6}, {Exporter: edge.Address, Index: 7}}
+		got, complete := upstream.SelectInterfaces(c.Node("n1").State(), u, sampled, w.InterfaceIndex)
+		if !complete || got[0].Index != 7 {
+			t.Errorf("SelectInterfaces() = %v, %t, want the interface with index 7", got, complete)
+		}
+	})
 }

@@ -55,6 +55,12 @@ func LoadOf(u *inventory.Upstream, loads []record.LinkLoad, now time.Time) (load
 			load, known = l, true
 		}
 	}
+	for _, l := range loads {
+		// Only the routers report a speed, and it applies to the other sources too.
+		if l.Upstream == u.Name && l.Speed > 0 && isFresh(l) && load.Rate <= maxLoadOfSpeed*l.Speed {
+			load.Speed = l.Speed
+		}
+	}
 	return load, known
 }
 

@@ -65,11 +65,16 @@ type Deps struct {
 // node is the leader. Create it with NewWatcher.
 type Watcher struct {
 	deps              Deps
-	lastQueriedMinute time.Time // lastQueriedMinute is the end of the minute that the last flow query covered.
-	storeFailing      bool      // true if the last flow query failed
+	lastQueriedMinute time.Time    // lastQueriedMinute is the end of the minute that the last flow query covered.
+	storeFailing      bool         // true if the last flow query failed
+	speeds            speedHistory // used only by pollRouters
+	// leftOutSince holds, by upstream, the time from which rules have been left out while the circuit
+	// was full. Only observeCircuits uses it.
+	leftOutSince map[string]time.Time
 
-	mu       sync.Mutex                   // guards problems
-	problems map[string]map[string]string // keyed by source, then by upstream
+	mu       sync.Mutex                          // guards the fields below
+	indexes  map[inventory.UpstreamRouter]string // the ifIndex of each polled interface
+	problems map[string]map[string]string        // keyed by source, then by upstream
 }
 
 // NewWatcher returns a Watcher. It does nothing until Run is called.
@@ -77,7 +82,10 @@ func NewWatcher(deps Deps) *Watcher {
 	if deps.Now == nil {
 		deps.Now = time.Now
 	}
-	return &Watcher{deps: deps, problems: make(map[string]map[string]string)}
+	return &Watcher{
+		deps: deps, speeds: speedHistory{}, leftOutSince: map[string]time.Time{},
+		indexes: map[inventory.UpstreamRouter]string{}, problems: map[string]map[string]string{},
+	}
 }
 
 // Problem returns the reasons why the routers or the flow store could not provide the load of the

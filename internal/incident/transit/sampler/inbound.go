@@ -40,6 +40,7 @@ type inboundStore struct {
 
 	state    *policy.State
 	upstream *inventory.Upstream
+	indexOf  func(inventory.UpstreamRouter) string // see Deps.InterfaceIndex
 	// interfaces holds the circuit's interfaces if the field attributed is true. The first query
 	// sets both, so that all samples of an analysis are selected in the same way.
 	interfaces          []flow.Interface
@@ -79,7 +80,7 @@ func (in *inboundStore) Sample(ctx context.Context, q flow.SampleQuery) (*flow.S
 	}
 	if !in.queried {
 		in.queried = true
-		in.interfaces, in.attributed = upstream.SelectInterfaces(in.state, in.upstream, samples.Interfaces)
+		in.interfaces, in.attributed = upstream.SelectInterfaces(in.state, in.upstream, samples.Interfaces, in.indexOf)
 	}
 	if !in.attributed && len(in.collectors) > 1 {
 		samples.Records = withoutRoutersInSeries(samples.Records)

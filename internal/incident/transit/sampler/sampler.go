@@ -47,8 +47,11 @@ type Deps struct {
 	Store   flow.Store // nil if there is no flow store
 	// Collectors holds the collectors behind the field Store. It may be empty if there is only one.
 	Collectors []flow.Store
-	Now        func() time.Time
-	Logger     *slog.Logger
+	// InterfaceIndex returns the ifIndex of an upstream's interface, or "" if it is unknown. The field
+	// may be nil.
+	InterfaceIndex func(inventory.UpstreamRouter) string
+	Now            func() time.Time
+	Logger         *slog.Logger
 }
 
 // Sampler analyses transit circuits. Create it with New. It is safe for concurrent use.
@@ -185,7 +188,8 @@ func (s *Sampler) start(ctx context.Context, c *circuit, st *policy.State, u *in
 	go func() {
 		limited, cancel := context.WithTimeout(ctx, analysisTimeout)
 		defer cancel()
-		analysis := c.session.analyze(limited, &s.deps, st, u, s.isFull(st, u), preliminary)
+		load, _ := upstream.LoadOf(u, s.deps.Cluster.Loads(), s.deps.Now())
+		analysis := c.session.analyze(limited, &s.deps, st, load.Present(u), s.isFull(st, u), preliminary)
 		// A preliminary check stays local, because the other node would remember its floods.
 		if analysis.Unknown != "" && fallback != nil && !preliminary {
 			if other := fallback(ctx, u.Name); other != nil {

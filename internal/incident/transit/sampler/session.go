@@ -54,7 +54,7 @@ func (s *session) analyze(ctx context.Context, deps *Deps, st *policy.State, u *
 	if !ok {
 		return &transit.Analysis{Upstream: u.Name, Unknown: "this node has no flow store: set flows in its config file"}
 	}
-	inbound := &inboundStore{store: store, state: st, upstream: u}
+	inbound := &inboundStore{store: store, state: st, upstream: u, indexOf: deps.InterfaceIndex}
 	for _, one := range deps.Collectors {
 		if collector, ok := one.(flow.Sampler); ok && len(deps.Collectors) > 1 {
 			inbound.collectors = append(inbound.collectors, collector)

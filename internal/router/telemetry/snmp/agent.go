@@ -136,6 +136,7 @@ func (a *agent) load(name string, now time.Time) (l Load, reason string) {
 	}
 	l, known := p.counters.load()
 	l.Name = strings.TrimSuffix(p.value, ".0") // A port and its unit 0 are one circuit.
+	l.Index = p.index
 	cached := p.counters.cacheTime()
 	fresh := record.LoadFreshness
 	// For outbound loads, the maximum age is extended by the time for which the router caches its
@@ -197,9 +198,9 @@ func (a *agent) readPorts(ctx context.Context) (err error) {
 // addition to its name.
 func (a *agent) columns() []string {
 	if a.outbound {
-		return []string{ifHCOutOctets, ifHCOutUcastPkts, ifHCOutMcastPkts, ifHCOutBcastPkts, ifOperStatus, ifOutDiscards, ifHighSpeed}
+		return []string{ifHCOutOctets, ifHCOutUcastPkts, ifHCOutMcastPkts, ifHCOutBcastPkts, ifOperStatus, ifHighSpeed, ifOutDiscards}
 	}
-	return []string{ifHCInOctets, ifHCInUcastPkts, ifHCInMcastPkts, ifHCInBcastPkts, ifOperStatus}
+	return []string{ifHCInOctets, ifHCInUcastPkts, ifHCInMcastPkts, ifHCInBcastPkts, ifOperStatus, ifHighSpeed}
 }
 
 // readCounters reads and records the counters of ports, whose indexes must be known. It also
@@ -239,10 +240,10 @@ func (a *agent) readCounters(ports []*port) error {
 			p.problem = ""
 			var discards uint
 			if a.outbound {
-				discards, p.counters.hasDiscards = objects[6].Value.(uint)
-				mbps, _ := objects[7].Value.(uint)
-				p.counters.speed = flowspec.BytesPerSecond(mbps) * 1e6 / 8
+				discards, p.counters.hasDiscards = objects[7].Value.(uint)
 			}
+			mbps, _ := objects[6].Value.(uint)
+			p.counters.speed = flowspec.BytesPerSecond(mbps) * 1e6 / 8
 			p.counters.add(at, octets, unicast+multicast+broadcast, uint32(discards))
 			p.counters.down = status == operDown || status == operNotPresent || status == operLowerLayerDown
 		}

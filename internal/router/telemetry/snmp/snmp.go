@@ -28,11 +28,12 @@ type Load struct {
 	At      time.Time               // time of the last sample used
 	Over    time.Duration           // averaging window, which ends at the last sample
 	Down    bool
-	Packets float64 // per second
+	Packets float64                 // per second
+	Speed   flowspec.BytesPerSecond // 0 if unknown
+	Index   string                  // ifIndex
 
 	// The remaining fields are set only by an outbound Meter.
-	Speed       flowspec.BytesPerSecond // 0 if unknown
-	Discards    float64                 // packets per second
+	Discards    float64 // packets per second
 	HasDiscards bool
 }
 

@@ -62,6 +62,7 @@ func fullCircuits(s *policy.State, loads []record.LinkLoad, attackRate flowspec.
 		if l.At.Add(-l.Over).Before(s.LastAsked(l.Upstream).Add(loadSettleTime)) {
 			continue
 		}
+		u = l.Present(u)
 		link := &FullCircuit{LinkLoad: l, Provider: u, remainingRate: l.Rate - expectedRelief(s, l), unrelieved: s.Unrelieved(l)}
 		if 0 < attackRate && attackRate < MinAttackShare*l.Rate && l.Rate-attackRate >= record.FullShare*u.Capacity {
 			link.ordinaryTraffic = reason.LinkNotFull.Textf("at %s the attacks were at most %s of the %s that arrived from %s: without them the circuit would have stayed full; "+
@@ -198,7 +199,7 @@ func circuitWaitReason(m *record.Mitigation, s *policy.State) reason.Reason {
 		case u.RPKI == inventory.RPKIOrigin && !m.DivertsNext():
 			full = append(full, fmt.Sprintf("never for %s, which drops blackhole routes that are RPKI-invalid", name))
 		case u.Capacity <= 0:
-			full = append(full, fmt.Sprintf("never for %s, whose document states no capacity", name))
+			full = append(full, fmt.Sprintf("for %s, whose document states no capacity, only by the speed that its routers report", name))
 		default:
 			full = append(full, fmt.Sprintf("%s or more from %s", record.RoundMeasured(record.FullShare*u.Capacity), name))
 		}

@@ -23,7 +23,7 @@ func restrictMergedRule(s *policy.State, r record.MergedRule, victims []victim, 
 	candidates := r.Customers
 	r.Customers = nil
 	u, known := s.Upstream(r.Upstream)
-	if !known || !u.MergeRules || len(u.FlowSpec) == 0 || draft.CheckSources(s, []flowspec.Match{r.Match}).Code != "" {
+	if !known || len(u.FlowSpec) == 0 || draft.CheckSources(s, []flowspec.Match{r.Match}).Code != "" {
 		r.Destinations = nil
 		return r
 	}
@@ -43,6 +43,7 @@ func restrictMergedRule(s *policy.State, r record.MergedRule, victims []victim, 
 		// merged rule hides its flood, and the coverage would come and go with it.
 		isHeld := false
 		var discarded []netip.Prefix // where the customer's own rules discard the whole match
+		var unfit []netip.Prefix     // where the provider cannot take the customer's own rules
 		for _, v := range victims {
 			if v.mitigation.Customer != c.ID || !slices.Contains(v.mitigation.OffloadedTo(), r.Upstream) {
 				continue
@@ -51,6 +52,12 @@ func restrictMergedRule(s *policy.State, r record.MergedRule, victims []victim, 
 			if r.Match.Inside(v.match) {
 				discarded = append(discarded, v.destination)
 			}
+			if v.unfit {
+				unfit = append(unfit, v.destination)
+			}
+		}
+		if !u.MergeRules {
+			coverage.Prefixes = space.Intersect(coverage.Prefixes, space.Fewest(unfit))
 		}
 		// Without a baseline, a victim's other addresses are covered only by a match that is unlike
 		// all common services.
@@ -62,10 +69,13 @@ func restrictMergedRule(s *policy.State, r record.MergedRule, victims []victim, 
 		r.Customers = append(r.Customers, coverage)
 		permitted = append(permitted, coverage.Prefixes...)
 	}
-	permitted = space.Fewest(permitted)
+	permitted = space.Subtract(space.Fewest(permitted), r.Ineffective)
+	aggregates := s.Aggregates()
 	var destinations []netip.Prefix
 	for _, destination := range r.Destinations {
-		destinations = append(destinations, space.Intersect([]netip.Prefix{destination}, permitted)...)
+		for _, part := range space.Intersect([]netip.Prefix{destination}, permitted) {
+			destinations = append(destinations, policy.SplitAtAggregates(aggregates, part)...)
+		}
 	}
 	return withDestinations(r, destinations)
 }
@@ -86,12 +96,12 @@ func withDestinations(r record.MergedRule, destinations []netip.Prefix) record.M
 	return r
 }
 
-// truncateToSafeguards returns as many of the destinations, in their order, as a policy could discard
-// in one mitigation without approval.
+// truncateToSafeguards returns as many of the destinations, in their order, as the safeguards permit
+// without approval.
 func truncateToSafeguards(sg *inventory.Safeguards, destinations []netip.Prefix) []netip.Prefix {
 	var kept []netip.Prefix
 	for _, p := range destinations {
-		tooWide := p.Bits() < minDiscardPrefixLength(sg, space.FamilyOf(p))
+		tooWide := p.Bits() < sg.Widest.Discard.Bits(space.FamilyOf(p))
 		if tooWide || len(kept) >= sg.MaxPieces {
 			continue
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/bgp/profile"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide/internal/draft"
@@ -25,6 +26,9 @@ const (
 	maxFloodMatches = 32
 	// maxMatchChoices limits the matches of one flood that are checked against baselines.
 	maxMatchChoices = 4
+	// maxBlocks limits the prefixes from which the destinations of a merged rule are chosen, which
+	// bounds the run time and the number of baseline checks in scattered address space.
+	maxBlocks = 256
 	// minWaves is the number of successive sets of victims from which a flood counts as moving. Two
 	// may be a coincidence, or one attack that was detected in two steps.
 	minWaves = 3
@@ -41,14 +45,17 @@ type victim struct {
 	key         flowspec.Key   // key of match
 	// share is the fraction of the mitigation's attack that the rule is assumed to discard.
 	share float64
+	// unfit is true if the provider's profile lacks a component of the match.
+	unfit bool
 }
 
 // flood is a set of victims whose rules have the same or nearly the same match.
 type flood struct {
 	// matches holds the choices for the match of a merged rule. Each is the match of some victim's
-	// rule, so merging never invents or widens a match.
+	// rule, without the components that the provider's profile lacks.
 	matches []flowspec.Match
 	victims []victim // never empty
+	unfit   bool     // true if one of the victims is unfit
 	// previous is the flood's existing merged rule, which may be suspended. It is zero if holder,
 	// the mitigation that stores it, is nil.
 	previous record.MergedRule
@@ -70,6 +77,11 @@ func latestAttackStart(m *record.Mitigation) time.Time {
 // could be, ordered by the start of their attacks. It omits mitigations that a person started or
 // had to approve, because that person's decision concerned only their targets.
 func offloadableVictims(s *policy.State, upstream string) []victim {
+	u, known := s.Upstream(upstream)
+	if !known {
+		return nil
+	}
+	profiles := providerProfiles(s, u)
 	var victims []victim
 	for m := range s.Active() {
 		if m.Customer == record.UnassignedID { // Merged rules cover only official prefixes.
@@ -86,7 +98,8 @@ func offloadableVictims(s *policy.State, upstream string) []victim {
 			destination, _ := rule.Match.Destination()
 			match := draft.WithoutDestination(rule.Match)
 			size := space.SizeOf([]netip.Prefix{destination})
-			victims = append(victims, victim{m, destination, match, match.Key(), size})
+			unfit := !withSupportedComponents(profiles, match).Equal(match)
+			victims = append(victims, victim{m, destination, match, match.Key(), size, unfit})
 			addresses += size
 		}
 		for i := first; i < len(victims); i++ {
@@ -95,6 +108,35 @@ func offloadableVictims(s *policy.State, upstream string) []victim {
 	}
 	slices.SortStableFunc(victims, func(a, b victim) int { return latestAttackStart(a.mitigation).Compare(latestAttackStart(b.mitigation)) })
 	return victims
+}
+
+// providerProfiles returns the profiles of the upstream's FlowSpec peers.
+func providerProfiles(s *policy.State, u *inventory.Upstream) []*profile.Profile {
+	var profiles []*profile.Profile
+	for _, r := range s.ProviderRouters(u) {
+		if p := s.Profile(r); p != nil {
+			profiles = append(profiles, p)
+		}
+	}
+	return profiles
+}
+
+// withSupportedComponents returns the match without the components that one of the profiles lacks.
+// It returns the match unchanged if no more than a protocol would be left, because no baseline is
+// complete enough to justify discarding that.
+func withSupportedComponents(profiles []*profile.Profile, match flowspec.Match) flowspec.Match {
+	wider := match
+	wider.Components = slices.DeleteFunc(slices.Clone(match.Components), func(c flowspec.Component) bool {
+		lacks := func(p *profile.Profile) bool {
+			return p.HasFamily(match.Family) && !p.Component(match.Family, c.Type).OK
+		}
+		// Profile.Split replaces the component for either port without widening the match.
+		return c.Type != flowspec.Port && slices.ContainsFunc(profiles, lacks)
+	})
+	if len(wider.Components) <= 1 {
+		return match
+	}
+	return wider
 }
 
 // splitVictims divides victims into those whose flood the match selects, and the others.
@@ -129,10 +171,11 @@ func commonestMatches(victims []victim) []flowspec.Match {
 	return matches[:min(len(matches), maxFloodMatches)]
 }
 
-// mergeableFloods returns the floods that have a merged rule at the upstream, followed by the other floods
-// with at least two victims. It returns nil unless the upstream permits merged rules.
+// mergeableFloods returns the floods that have a merged rule at the upstream, followed by the other
+// floods that could get one. Those have an unfit victim, or at least two victims at an upstream that
+// permits merging.
 func mergeableFloods(s *policy.State, u *inventory.Upstream) []*flood {
-	if !u.MergeRules {
+	if len(u.FlowSpec) == 0 && !u.MergeRules {
 		return nil
 	}
 	var inForce, suspended, unmerged []*flood
@@ -152,17 +195,22 @@ func mergeableFloods(s *policy.State, u *inventory.Upstream) []*flood {
 	for _, match := range commonestMatches(rest) {
 		unmerged = append(unmerged, &flood{matches: []flowspec.Match{match}})
 	}
+	profiles := providerProfiles(s, u)
 	var floods []*flood
 	for _, f := range slices.Concat(inForce, suspended, unmerged) {
 		first := f.matches[0]
 		victims, others := splitVictims(rest, first)
-		if len(victims) == 0 || (len(victims) == 1 && f.holder == nil) {
+		f.unfit = slices.ContainsFunc(victims, func(v victim) bool { return v.unfit })
+		joinable := u.MergeRules && (len(victims) > 1 || (len(victims) == 1 && f.holder != nil))
+		if !joinable && !f.unfit {
 			continue
 		}
 		f.victims = victims
 		rest = others
+		f.matches[0] = withSupportedComponents(profiles, first)
 		for _, match := range commonestMatches(victims) {
-			if len(f.matches) < maxMatchChoices && !match.Equal(first) && record.MostlyCovers(match, first) {
+			match = withSupportedComponents(profiles, match)
+			if len(f.matches) < maxMatchChoices && !slices.ContainsFunc(f.matches, match.Equal) && record.MostlyCovers(match, first) {
 				f.matches = append(f.matches, match)
 			}
 		}
@@ -194,39 +242,53 @@ func (f *flood) targets() []netip.Prefix {
 	return targets
 }
 
-// minDiscardPrefixLength returns the shortest prefix length that the safeguards permit for a discard rule.
-func minDiscardPrefixLength(sg *inventory.Safeguards, f flowspec.Family) int {
-	anyAction := inventory.Widths{IPv4: sg.WidestIPv4, IPv6: sg.WidestIPv6}
-	return max(anyAction.Bits(f), sg.Widest.Discard.Bits(f))
+// minMergedPrefixLength returns the length of the widest destination of a merged rule within the
+// prefix span. The safeguard for the targets of one mitigation does not apply, because every customer
+// in a merged rule is checked. Those for discards and for approvals do.
+func minMergedPrefixLength(sg *inventory.Safeguards, span netip.Prefix) int {
+	needsApproval := func(bits int) bool {
+		block := []netip.Prefix{netip.PrefixFrom(span.Addr(), bits)}
+		return draft.ExcessBlastRadiusText(sg, block, attack.Action{Kind: attack.Discard}) != ""
+	}
+	bits := max(sg.Widest.Discard.Bits(space.FamilyOf(span)), span.Bits())
+	for bits < span.Addr().BitLen() && needsApproval(bits) {
+		bits++
+	}
+	return bits
 }
 
-// candidatePrefixes returns the prefixes within which the flood's merged rule may have destinations. None is
-// wider than the safeguards permit, and there are at most MaxPieces. They contain the targets and,
-// if the argument between is true, the official prefixes that lie between the targets.
+// candidatePrefixes returns the prefixes within which the flood's merged rule may have destinations.
+// They are the widest official prefixes, adjacent ones joined, that contain the targets. If the
+// argument between is true, the others that lie between the targets are added.
 func (f *flood) candidatePrefixes(s *policy.State, between bool) []netip.Prefix {
-	sg := s.Safeguards()
-	span := draft.CommonPrefix(space.Outermost(f.targets()))
-	bits := max(minDiscardPrefixLength(sg, space.FamilyOf(span)), span.Bits())
+	targets := f.targets()
+	span := draft.CommonPrefix(space.Outermost(targets))
+	official := space.Subtract([]netip.Prefix{span}, s.BeyondOfficial([]netip.Prefix{span}))
+	bits := minMergedPrefixLength(s.Safeguards(), span)
 	var blocks []netip.Prefix
 	var add func(netip.Prefix)
 	add = func(p netip.Prefix) {
-		block := netip.PrefixFrom(p.Addr(), bits).Masked()
 		switch {
-		case len(blocks) >= sg.MaxPieces:
+		case len(blocks) >= maxBlocks:
 		case p.Bits() < bits:
 			low, high := space.Halves(p)
 			add(low)
 			add(high)
-		case !slices.Contains(blocks, block):
-			blocks = append(blocks, block)
+		case !slices.Contains(blocks, p):
+			blocks = append(blocks, p)
 		}
 	}
-	for _, target := range f.targets() {
-		add(target)
+	for _, target := range targets {
+		around := netip.PrefixFrom(target.Addr(), min(bits, target.Bits())).Masked()
+		for _, p := range space.Intersect([]netip.Prefix{around}, official) {
+			if p.Overlaps(target) {
+				add(p)
+			}
+		}
 	}
 	if between {
-		for _, official := range space.Subtract([]netip.Prefix{span}, s.BeyondOfficial([]netip.Prefix{span})) {
-			add(official)
+		for _, p := range official {
+			add(p)
 		}
 	}
 	slices.SortFunc(blocks, space.Compare)
@@ -251,9 +313,9 @@ func customersIn(s *policy.State, blocks []netip.Prefix) []inventory.CustomerID 
 // WantedBaselineChecks returns the matches and customers whose baselines the leader must check
 // before it can start or widen a merged rule. Only the field Customer is set in each Coverage. The
 // results belong in Request.Baselines. The checks take seconds, so they are requested early:
-// before the circuit is full if the victims exceed a quota, and one wave before a flood counts as
-// moving. They then include the customers between the victims, so that a further victim does not
-// outdate them.
+// before the circuit is full if the victims exceed a quota or are unfit, and one wave before a flood
+// counts as moving. They then include the customers between the victims, so that a further victim
+// does not outdate them.
 func WantedBaselineChecks(s *policy.State) []record.BaselineCheck {
 	var checks []record.BaselineCheck
 	for u := range s.Upstreams() {
@@ -261,12 +323,16 @@ func WantedBaselineChecks(s *policy.State) []record.BaselineCheck {
 			offloaded := slices.ContainsFunc(f.victims, func(v victim) bool { return slices.Contains(v.mitigation.OffloadedTo(), u.Name) })
 			ongoing := slices.ContainsFunc(f.victims, func(v victim) bool { return v.mitigation.Phase == record.Active })
 			exceedsQuota := slices.ContainsFunc(s.ProviderRouters(u), func(r *inventory.Router) bool { return len(f.victims) > s.Room(r).RoutesStop })
-			if !ongoing || (!offloaded && !exceedsQuota) {
+			if !ongoing || (!offloaded && !exceedsQuota && !f.unfit) {
 				continue
 			}
 			var customers []record.Coverage
 			mayBeMoving := f.previous.Moving || len(f.groupVictimsByStartTime()) >= minWaves-1
-			for _, id := range customersIn(s, f.candidatePrefixes(s, mayBeMoving || exceedsQuota)) {
+			blocks := f.targets()
+			if u.MergeRules {
+				blocks = f.candidatePrefixes(s, mayBeMoving || exceedsQuota)
+			}
+			for _, id := range customersIn(s, blocks) {
 				customers = append(customers, record.Coverage{Customer: id})
 			}
 			for _, match := range f.matches {

@@ -3,6 +3,7 @@ package offload
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy"
@@ -16,11 +17,11 @@ import (
 
 // withOffload returns a copy of m with a new offload to the upstream. If the previous offload's
 // probe has just failed, the new hold is twice as long.
-func withOffload(s *policy.State, m *record.Mitigation, upstream string, relief flowspec.BytesPerSecond, e policy.Entry) *record.Mitigation {
+func withOffload(s *policy.State, m *record.Mitigation, upstream string, relief flowspec.BytesPerSecond, episode time.Time, e policy.Entry) *record.Mitigation {
 	probed, _ := m.OffloadTo(upstream)
 	length := lifecycle.NextHoldLength(probed.Hold.For, s.Safeguards())
 	next := *m
-	putOffload(s, &next, record.Offload{Upstream: upstream, Relief: relief, Since: e.At, Hold: record.Hold{For: length, Until: e.At.Add(length)}}, e)
+	putOffload(s, &next, record.Offload{Upstream: upstream, Relief: relief, Since: e.At, Hold: record.Hold{For: length, Until: e.At.Add(length)}, Episode: episode}, e)
 	return &next
 }
 

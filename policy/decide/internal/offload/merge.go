@@ -17,38 +17,56 @@ import (
 )
 
 // mergeRules starts, widens or restores a merged rule for each flood that has a share in the full
-// circuit, and that either exceeds the provider's quota or keeps moving.
+// circuit, and that exceeds the provider's quota, keeps moving, or has an unfit victim.
 func (p *providerPlan) mergeRules(request *Request) {
 	var use *quotaUse // nil if it must be computed
 	for _, f := range mergeableFloods(p.s, p.upstream) {
-		if f.holder != nil && !f.previous.Suspended && !slices.Contains(p.plannedVersion(f.holder).OffloadedTo(), p.upstream.Name) {
+		if f.holder != nil && !f.previous.Suspended && !p.isOffloaded(f.holder) {
 			continue // This decision ends the holder's hold, so the rule must be reviewed first.
 		}
 		if use == nil {
 			use = new(p.quotaUse())
 		}
-		// The present victims are those whose traffic may be part of the measured load.
-		present := slices.DeleteFunc(slices.Clone(f.victims), func(v victim) bool {
-			m := p.plannedVersion(v.mitigation)
-			unfiltered := use.overQuota[m.ID] > 0 || lifecycle.OffloadStillSettling(m, p.load)
-			return m.Phase != record.Active || !unfiltered || p.expectedLoadReduction(v) == 0 || p.isReportOutdated(m)
-		})
-		exceedsQuota := slices.ContainsFunc(present, func(v victim) bool { return use.overQuota[v.mitigation.ID] > 0 })
+		present := p.presentVictims(f, use)
 		largeWaves := slices.DeleteFunc(f.groupVictimsByStartTime(), func(wave []victim) bool {
 			return !p.contributesToSaturation(slices.DeleteFunc(wave, p.wasOutdatedWhenOffloaded))
 		})
-		moving := f.previous.Moving || len(largeWaves) >= minWaves
-		needed := exceedsQuota || moving || f.previous.Suspended
-		if !needed || !p.contributesToSaturation(present) || !p.carriesFlood(f, request) {
+		moving := p.upstream.MergeRules && (f.previous.Moving || len(largeWaves) >= minWaves)
+		joins := p.upstream.MergeRules && (p.exceedsQuota(f, present, use) || moving || (f.previous.Suspended && !f.unfit))
+		if (!joins && !f.unfit) || !p.contributesToSaturation(present) || !p.carriesFlood(f, request) {
 			continue
 		}
-		r := p.bestMergedRule(f, moving, request.Baselines, use.parts)
-		grows := space.SizeOf(r.Destinations) > space.SizeOf(f.previous.Destinations)
-		if len(r.Destinations) > 0 && (grows || f.previous.Suspended) {
+		blocks := space.Outermost(f.targets())
+		if joins {
+			blocks = f.candidatePrefixes(p.s, moving)
+		}
+		r := p.bestMergedRule(f, blocks, moving, request.Baselines, use.parts)
+		size, previousSize := space.SizeOf(r.Destinations), space.SizeOf(f.previous.Destinations)
+		improves := size > previousSize || (size == previousSize && len(r.Destinations) < len(f.previous.Destinations))
+		if len(r.Destinations) > 0 && (improves || f.previous.Suspended) {
 			p.storeMergedRule(f, r, present)
 			use = nil
 		}
 	}
+}
+
+// presentVictims returns the victims of the flood whose traffic may be part of the measured load.
+func (p *providerPlan) presentVictims(f *flood, use *quotaUse) []victim {
+	return slices.DeleteFunc(slices.Clone(f.victims), func(v victim) bool {
+		m := p.plannedVersion(v.mitigation)
+		unfiltered := use.overQuota[m.ID] > 0 || use.unsupported[m.ID] || lifecycle.OffloadStillSettling(m, p.load)
+		return m.Phase != record.Active || !unfiltered || p.expectedLoadReduction(v) == 0 || p.isReportOutdated(m)
+	})
+}
+
+// exceedsQuota reports whether the provider lacks room for one rule for each of the flood's victims.
+func (p *providerPlan) exceedsQuota(f *flood, present []victim, use *quotaUse) bool {
+	if slices.ContainsFunc(present, func(v victim) bool { return use.overQuota[v.mitigation.ID] > 0 }) {
+		return true
+	}
+	// The rules of unfit victims take no quota, but the parts that replace them do.
+	hasPartOverQuota := f.holder != nil && use.partsOverQuota[f.holder.ID]
+	return f.unfit && (hasPartOverQuota || len(f.victims) > min(use.room, p.s.Safeguards().MaxPieces))
 }
 
 // carriesFlood reports whether the flood arrives over this circuit, which attack reports do not say.
@@ -116,11 +134,10 @@ func (p *providerPlan) contributesToSaturation(victims []victim) bool {
 }
 
 // bestMergedRule returns the merged rule for the one of the flood's matches that may cover the most
-// addresses. It skips the matches that the leader has not yet checked against the baselines. The
-// rule has no destinations if nothing may be merged. The argument sent holds the parts of merged
-// rules that the provider has.
-func (p *providerPlan) bestMergedRule(f *flood, moving bool, baselines []record.BaselineCheck, sent []record.ProviderRule) (best record.MergedRule) {
-	blocks := f.candidatePrefixes(p.s, moving)
+// addresses in the blocks. It skips the matches that the leader has not yet checked against the
+// baselines. The rule has no destinations if nothing may be merged. The argument sent holds the
+// parts of merged rules that the provider has.
+func (p *providerPlan) bestMergedRule(f *flood, blocks []netip.Prefix, moving bool, baselines []record.BaselineCheck, sent []record.ProviderRule) (best record.MergedRule) {
 	// A review of the rule considers the victims of all floods, and must reach the same result.
 	planned := offloadableVictims(p.s, p.upstream.Name)
 	for i := range planned {
@@ -133,6 +150,7 @@ func (p *providerPlan) bestMergedRule(f *flood, moving bool, baselines []record.
 		}
 		victims, _ := splitVictims(f.victims, match)
 		r := record.MergedRule{Upstream: p.upstream.Name, Match: match, Destinations: blocks, Customers: customers, Moving: moving}
+		r.Ineffective = f.previous.Ineffective
 		r.Excluded = slices.Concat(f.previous.Excluded, p.customersWithRecentWithdrawal(match, victims))
 		selected, _ := splitVictims(planned, match)
 		r = restrictMergedRule(p.s, r, selected, p.e.At)
@@ -191,8 +209,8 @@ func (p *providerPlan) customersWithRecentWithdrawal(match flowspec.Match, victi
 
 // chooseMergedDestinations chooses the destinations of r from the permitted ones that r holds. Unless the
 // flood is moving, it shrinks each to the targets inside it, and drops those that would replace
-// only one rule. If the safeguards permit only some destinations, those that the provider already
-// has come first, and then those that remove the most traffic.
+// only one rule that the provider can take. If the safeguards permit only some destinations, those
+// that the provider already has come first, and then those that remove the most traffic.
 func (p *providerPlan) chooseMergedDestinations(f *flood, r *record.MergedRule, victims []victim, sent []record.ProviderRule) []netip.Prefix {
 	type ranked struct {
 		prefix netip.Prefix
@@ -209,17 +227,22 @@ func (p *providerPlan) chooseMergedDestinations(f *flood, r *record.MergedRule, 
 			one.sent = 1
 		}
 		targets := space.Intersect([]netip.Prefix{prefix}, space.Fewest(f.previous.Destinations))
-		wasCovered := len(targets) > 0
+		isNeeded := len(targets) > 0
 		for _, v := range victims {
-			if space.Inside(v.destination, prefix) {
+			switch {
+			case space.Inside(v.destination, prefix):
 				targets = append(targets, v.destination)
 				one.relief += p.expectedLoadReduction(v)
+				isNeeded = isNeeded || v.unfit
+			case v.unfit && space.Inside(prefix, v.destination):
+				targets = append(targets, prefix)
+				isNeeded = true
 			}
 		}
 		switch {
 		case r.Moving:
 			all = append(all, one)
-		case len(targets) > 1 || wasCovered:
+		case len(targets) > 1 || isNeeded:
 			one.prefix = draft.CommonPrefix(space.Outermost(targets))
 			all = append(all, one)
 		}

@@ -97,8 +97,8 @@ func Decide(s *policy.State, r *Request, e policy.Entry) decision.Decision {
 
 // offloadToProvider adds to d the mitigations whose rules change at the provider of a full circuit.
 func offloadToProvider(d *decision.Decision, s *policy.State, r *Request, load record.LinkLoad, rates attackRates, e policy.Entry) {
-	u, _ := s.Upstream(load.Upstream)
 	plan := newProviderPlan(s, load, r.Reports, d.Mitigations, e)
+	u := plan.upstream
 	link := &lifecycle.FullCircuit{LinkLoad: load, Provider: u}
 	for _, c := range offloadCandidates(s, u, rates, e) {
 		if before, _ := c.mitigation.OffloadTo(u.Name); wasDisplaced(before) {
@@ -108,15 +108,20 @@ func offloadToProvider(d *decision.Decision, s *policy.State, r *Request, load r
 			// A new leader does not know the rate of an attack that was reported only once.
 			c.relief = cmp.Or(c.relief, before.Relief)
 		}
-		m := withOffload(s, latestVersion(plan.changed, c.mitigation), u.Name, c.relief, e)
+		m := withOffload(s, latestVersion(plan.changed, c.mitigation), u.Name, c.relief, plan.episode, e)
 		o, _ := m.OffloadTo(u.Name)
 		text := fmt.Sprintf("%s is asked to enforce the mitigation's rules until %s: %s", u.Name, o.Hold.Until.UTC().Format(time.RFC3339), link)
 		m.AddEvent(record.Event{At: e.At, What: record.EventOffloaded, By: e.By, Code: reason.Escalated, Text: text})
 		plan.trials = append(plan.trials, m)
 	}
 	plan.mergeRules(r)
+	if s.Level() >= policy.Level9 {
+		plan.withdrawIneffectiveParts(r.Baselines, rates)
+		plan.preferRunningFloods()
+	}
 	if len(plan.trials) > 0 {
 		plan.freeQuotaForNewVictims()
+		plan.dropTrialsThatDisplaceEquals()
 	}
 	d.Mitigations = plan.changed
 	lifecycle.UpdateMitigations(d, plan.acceptedCandidates())

@@ -3,6 +3,7 @@ package offload
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"net/netip"
 	"slices"
 	"sort"
@@ -37,6 +38,8 @@ type providerPlan struct {
 	reportedAt map[record.MitigationID]time.Time
 	// lastOffload is the time of the provider's latest offload before this decision.
 	lastOffload time.Time
+	// episode is the latest Episode of the provider's offloads before this decision.
+	episode time.Time
 }
 
 // newProviderPlan returns a plan for the provider whose circuit the load fills. The argument
@@ -44,7 +47,7 @@ type providerPlan struct {
 func newProviderPlan(s *policy.State, load record.LinkLoad, reports []record.AttackReport, changed []*record.Mitigation, e policy.Entry) *providerPlan {
 	u, _ := s.Upstream(load.Upstream)
 	p := &providerPlan{
-		s: s, upstream: u, load: load, e: e, changed: changed,
+		s: s, upstream: load.Present(u), load: load, e: e, changed: changed,
 		merging: map[record.MitigationID]bool{}, reportedAt: map[record.MitigationID]time.Time{},
 	}
 	for _, r := range reports {
@@ -53,6 +56,7 @@ func newProviderPlan(s *policy.State, load record.LinkLoad, reports []record.Att
 	for m := range s.Offloaded() {
 		o, _ := m.OffloadTo(u.Name)
 		p.lastOffload = laterOf(p.lastOffload, o.Since)
+		p.episode = laterOf(p.episode, o.Episode)
 	}
 	return p
 }
@@ -69,6 +73,16 @@ func (p *providerPlan) plannedVersion(m *record.Mitigation) *record.Mitigation {
 	return latestVersion(p.trials, latestVersion(p.changed, m))
 }
 
+// isOffloaded reports whether the planned version of m has an offload in force at the provider.
+func (p *providerPlan) isOffloaded(m *record.Mitigation) bool {
+	return slices.Contains(p.plannedVersion(m).OffloadedTo(), p.upstream.Name)
+}
+
+// isReported reports whether a recent report shows that the flood of m still reaches us.
+func (p *providerPlan) isReported(m *record.Mitigation) bool {
+	return p.e.At.Sub(p.reportedAt[m.ID]) <= reportedWithin
+}
+
 // mutableCopy returns the planned version of m as an unshared copy.
 func (p *providerPlan) mutableCopy(m *record.Mitigation) *record.Mitigation {
 	if stored, _ := p.s.Mitigation(m.ID); p.plannedVersion(stored) == stored {
@@ -82,12 +96,21 @@ type quotaUse struct {
 	placed    map[record.MitigationID]bool // true if a rule is sent, by itself or merged
 	overQuota map[record.MitigationID]int  // number of own rules for which there is no room
 	parts     []record.ProviderRule        // the parts of merged rules that are sent
+	// unsupported is true if a profile cannot express one of the own rules, and nothing replaces it.
+	unsupported map[record.MitigationID]bool
+	// partsOverQuota is true for the holders of merged rules with a part for which there is no room.
+	partsOverQuota map[record.MitigationID]bool
+	room           int // the smallest of the routers' quotas
 }
 
 // quotaUse returns the use of the quota with the planned changes and the given further ones.
 func (p *providerPlan) quotaUse(further ...*record.Mitigation) quotaUse {
-	use := quotaUse{placed: map[record.MitigationID]bool{}, overQuota: map[record.MitigationID]int{}}
+	use := quotaUse{
+		placed: map[record.MitigationID]bool{}, overQuota: map[record.MitigationID]int{},
+		unsupported: map[record.MitigationID]bool{}, partsOverQuota: map[record.MitigationID]bool{}, room: math.MaxInt,
+	}
 	for _, router := range p.s.ProviderRouters(p.upstream) {
+		use.room = min(use.room, p.s.Room(router).RoutesStop)
 		for _, rule := range p.s.ProviderRules(router, slices.Concat(p.changed, p.trials, further)...) {
 			for _, id := range rule.Replaces {
 				use.placed[id] = true
@@ -98,8 +121,13 @@ func (p *providerPlan) quotaUse(further ...*record.Mitigation) quotaUse {
 			if rule.Omitted == "" && rule.Merged != nil {
 				use.parts = append(use.parts, rule)
 			}
-			if rule.OverQuota && rule.Merged == nil {
+			switch {
+			case rule.OverQuota && rule.Merged != nil:
+				use.partsOverQuota[rule.Mitigation.ID] = true
+			case rule.OverQuota:
 				use.overQuota[rule.Mitigation.ID]++
+			case rule.Unsupported && rule.Merged == nil:
+				use.unsupported[rule.Mitigation.ID] = true
 			}
 		}
 	}
@@ -131,10 +159,11 @@ func (p *providerPlan) freeQuotaForNewVictims() {
 	// The other trials must not claim the freed quota, or a steady carpet-bombing attack would
 	// exchange all of its rules whenever one more victim is detected.
 	probes := p.formerVictims()
+	if len(probes) == 0 {
+		return
+	}
 	newcomers := *p
-	newcomers.trials = slices.DeleteFunc(slices.Clone(p.trials), func(m *record.Mitigation) bool {
-		return len(probes) == 0 || !p.attackBeganAfterOffload(m, probes[0])
-	})
+	newcomers.trials = p.newVictims(probes[0])
 	for _, m := range newcomers.trials {
 		o, _ := m.OffloadTo(p.upstream.Name)
 		hasRate = hasRate || o.Relief > 0
@@ -166,6 +195,28 @@ func (p *providerPlan) freeQuotaForNewVictims() {
 	for _, probe := range newcomers.withRoomForMovingRules(probes[:needed], probes[needed:]) {
 		*p.mutableCopy(probe) = *probe
 	}
+}
+
+// newVictims returns the trials whose attacks began after the mitigation former was offloaded. It
+// omits those of a flood that still hits an earlier victim, because that flood has not moved on.
+func (p *providerPlan) newVictims(former *record.Mitigation) []*record.Mitigation {
+	var floods floodIndex
+	steady := map[int]bool{}
+	for _, m := range p.trials {
+		if p.isReported(m) && !p.attackBeganAfterOffload(m, former) && !p.returnsFromDisplacement(m) {
+			steady[floods.of(m)] = true
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(p.trials), func(m *record.Mitigation) bool {
+		return !p.attackBeganAfterOffload(m, former) || (steady[floods.of(m)] && floods.of(m) == floods.of(former))
+	})
+}
+
+// returnsFromDisplacement reports whether the trial's previous offload made room for a newer victim.
+func (p *providerPlan) returnsFromDisplacement(trial *record.Mitigation) bool {
+	stored, _ := p.s.Mitigation(trial.ID)
+	before, _ := stored.OffloadTo(p.upstream.Name)
+	return wasDisplaced(before)
 }
 
 // withRoomForMovingRules returns the chosen probes, and as many of the others as the merged rules of
@@ -279,8 +330,7 @@ func (p *providerPlan) formerVictims() []*record.Mitigation {
 		m := *p.plannedVersion(stored)
 		o, offloaded := m.OffloadTo(p.upstream.Name)
 		holdsMergedRule := slices.ContainsFunc(m.Merged, func(r record.MergedRule) bool { return r.Upstream == o.Upstream && !r.Suspended })
-		reported := p.e.At.Sub(p.reportedAt[m.ID]) <= reportedWithin
-		if !offloaded || o.Lifted || !o.Since.Before(p.e.At) || m.Origin != record.FromPolicy || reported || holdsMergedRule {
+		if !offloaded || o.Lifted || !o.Since.Before(p.e.At) || m.Origin != record.FromPolicy || p.isReported(&m) || holdsMergedRule {
 			continue
 		}
 		o.Lifted = true
