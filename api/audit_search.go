@@ -107,16 +107,12 @@ func namesPrincipal(text string, p record.Principal) bool {
 	return slices.ContainsFunc(names, func(name string) bool { return name != "" && strings.EqualFold(name, text) })
 }
 
-// auditObjects returns the objects that a record concerns. An incident is outside the raft log, so
-// it is named only at the start of a difference.
+// auditObjects returns the objects that a record concerns, including an incident that it marks.
 func auditObjects(r *policy.AuditRecord) []string {
-	out := slices.Clip(r.Objects)
-	for _, line := range r.Differences {
-		if object, _, _ := strings.Cut(line, ":"); strings.HasPrefix(object, "Incident/") {
-			out = append(out, object)
-		}
+	if object, _ := incidentNote(r); object != "" {
+		return append(slices.Clip(r.Objects), object)
 	}
-	return out
+	return r.Objects
 }
 
 // subjectsOf describes the objects that a record concerns.

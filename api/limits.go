@@ -16,7 +16,7 @@ import (
 	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/limit"
-	"github.com/tidegate/tidegate/api/internal/scope"
+	"github.com/tidegate/tidegate/api/scope"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 

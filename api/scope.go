@@ -9,7 +9,7 @@ import (
 	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
-	"github.com/tidegate/tidegate/api/internal/scope"
+	"github.com/tidegate/tidegate/api/scope"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/config/spelling"
 	"github.com/tidegate/tidegate/policy/decide"
@@ -119,7 +119,7 @@ func (s *Server) scopeResponse(c auth.Caller, resp any) (any, error) {
 	if c.Role != auth.Customer || scope.IsHealthMessage(resp) {
 		return resp, nil
 	}
-	o := &scope.Customer{ID: c.CustomerID(), State: s.ctrl.State()}
+	o := scope.New(s.ctrl.State(), c.CustomerID())
 	switch r := resp.(type) {
 	case *pb.StartResponse:
 		return &pb.StartResponse{Verdict: o.FilterVerdict(r.GetVerdict()), Mitigation: o.FilterMitigation(r.GetMitigation()), Write: r.GetWrite()}, nil

@@ -62,8 +62,9 @@ func mitigationApprovalProto(m *record.Mitigation) *pb.Approval {
 		By:  string(m.Awaits.By), At: convert.TimeProto(m.Awaits.At), Until: convert.TimeProto(m.Awaits.Until),
 	}
 	if m.Awaits.Kind == record.AskStart {
-		// The web pages of every version parse this format; see desk/stored_text.go.
-		out.What = m.Action.String() + " for " + strings.Join(convert.PrefixText(m.Targets[:min(len(m.Targets), apierror.MaxListedNames)]), ", ") + ": " + out.GetWhat()
+		out.Action = convert.ActionProto(m.Action)
+		out.Targets = convert.PrefixText(m.Targets[:min(len(m.Targets), apierror.MaxListedNames)])
+		out.What = m.Action.String() + " for " + strings.Join(out.GetTargets(), ", ") + ": " + out.GetWhat()
 		out.Reason = display.RoundRatesUnlessQuoted(string(m.By), m.Reason.Text)
 	}
 	return out

@@ -112,6 +112,7 @@ func auditRecordProto(r *policy.AuditRecord) *pb.AuditRecord {
 		Objects: r.Objects, More: uint32(r.More), Digest: hex.EncodeToString(r.Digest[:]), Prev: hex.EncodeToString(r.Prev[:]),
 		Hash: hex.EncodeToString(r.Hash[:]), Differences: r.Differences,
 	}
+	_, out.Note = incidentNote(r)
 	for _, k := range r.Kinds {
 		out.Changes = append(out.Changes, &pb.AuditChange{Kind: k.Kind, Count: uint32(k.Count)})
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
-	"github.com/tidegate/tidegate/api/internal/scope"
+	"github.com/tidegate/tidegate/api/scope"
 	"github.com/tidegate/tidegate/internal/flow"
 	"github.com/tidegate/tidegate/internal/health"
 	"github.com/tidegate/tidegate/internal/incident/analyzer"

@@ -94,15 +94,14 @@ func indexSessions(nodes []delivery.NodeStatus) map[flowspec.Key]map[sessionKey]
 // ruleProto converts a rule, with its state on every session that should carry it. If router is not
 // empty, it includes only that router's sessions, and returns nil if there are none.
 func ruleProto(st *policy.State, k flowspec.Key, r *policy.RouteState, nodes []delivery.NodeStatus, known map[sessionKey]*pb.RuleOnSession, router string) *pb.Rule {
-	action := routeAction(st, k, r.Kind, router)
-	out := &pb.Rule{
-		Rule: convert.RuleText(action, &r.Rule), Key: delivery.RuleKeyHex(k), Med: ^uint32(0) - uint32(r.Changed), Expires: convert.TimeProto(r.Expires),
-		Kind: r.Kind.String(), Actions: convert.ActionTexts(action, &r.Rule),
-	}
+	out := &pb.Rule{Key: delivery.RuleKeyHex(k), Med: ^uint32(0) - uint32(r.Changed), Expires: convert.TimeProto(r.Expires), Kind: r.Kind.String()}
+	rule := r.Rule
+	var owners []*record.Mitigation
 	for _, id := range r.Owners {
 		out.Mitigations = append(out.Mitigations, convert.FormatID(id))
-		if m, ok := st.Mitigation(id); ok && out.Customer == "" {
-			out.Customer = string(m.Customer)
+		if m, ok := st.Mitigation(id); ok {
+			owners = append(owners, m)
+			out.Customer = string(owners[0].Customer)
 		}
 	}
 	for _, to := range convert.ReceivingRouters(st, r.Kind, r.Groups, r.Rule.Match.Family) {
@@ -111,7 +110,7 @@ func ruleProto(st *policy.State, k flowspec.Key, r *policy.RouteState, nodes []d
 		}
 		if heard, ok := st.Heard(k, to.Group); ok && router != "" {
 			// Router groups may receive the rules of different mitigations for the same key.
-			out.Rule, out.Actions = convert.RuleText(action, &heard), convert.ActionTexts(action, &heard)
+			rule = heard
 		}
 		for _, n := range nodes {
 			out.Sessions = append(out.Sessions, ruleStateOnSession(n, to.Name, known))
@@ -121,6 +120,7 @@ func ruleProto(st *policy.State, k flowspec.Key, r *policy.RouteState, nodes []d
 	if router != "" && len(out.Sessions) == 0 {
 		return nil
 	}
+	convert.SetRuleText(out, routeAction(st, k, r.Kind, router), &rule, owners)
 	return out
 }
 

@@ -10,7 +10,12 @@
 
 package api
 
-import "regexp"
+import (
+	"regexp"
+	"strings"
+
+	"github.com/tidegate/tidegate/policy"
+)
 
 // These are the values of Peer.state for a node that reports no sessions. Package
 // internal/router/qualify has a copy of them.
@@ -23,4 +28,16 @@ const (
 // come from the request, and may be secrets pasted into the wrong field.
 func WithoutValues(text string) string {
 	return regexp.MustCompile(`"(?:[^"\\]|\\.)*("|$)`).ReplaceAllString(text, `"…"`)
+}
+
+// incidentNote returns the incident that an audit record marks, as KIND/NAME, and what the record did
+// to it. Both are empty for other records. An incident is outside the raft log, so the record has
+// only the line "Incident/ID: NOTE", which is part of the hash chain.
+func incidentNote(r *policy.AuditRecord) (object, note string) {
+	for _, line := range r.Differences {
+		if object, note, _ := strings.Cut(line, ": "); strings.HasPrefix(object, "Incident/") {
+			return object, note
+		}
+	}
+	return "", ""
 }

@@ -73,6 +73,7 @@ func TestDemoKeep(t *testing.T) {
 	waitForPage("Transit circuit transit-b", "Needs you", "CLDAP amplification on link addresses of college-d", "rules at transit-b-flowspec")
 	b.press("Request for transit-b", chromedp.WaitVisible(chromedp.CSS("pre.letter")))
 	b.wantText("pre.letter", "198.51.100.7", "389")
+	runAdvisedCommands(t, admin)
 	// Run the printed command, which frees the circuit.
 	if err := os.WriteFile(kept[5], []byte(admin.mustRun(strings.Fields(kept[4])...)), 0o600); err != nil {
 		t.Fatal(err)
@@ -104,5 +105,32 @@ func TestDemoKeep(t *testing.T) {
 	}
 	if left, err := filepath.Glob(filepath.Join(dir, "*")); err != nil || len(left) > 0 {
 		t.Errorf("after SIGTERM: the demo's directory contains %v (error %v), want no files", left, err)
+	}
+}
+
+// runAdvisedCommands runs the next step of each current attack and circuit, and checks that it
+// succeeds and prints an answer.
+func runAdvisedCommands(t *testing.T, admin *cli) {
+	t.Helper()
+	type assessed struct {
+		Assessment struct{ Advice, Command string }
+	}
+	var list struct{ Attacks, Circuits []assessed }
+	admin.readJSON(&list, "attack", "list")
+	done := map[string]bool{}
+	for _, one := range append(list.Attacks, list.Circuits...) {
+		a := one.Assessment
+		if a.Advice == "" || done[a.Advice] {
+			continue
+		}
+		done[a.Advice] = true
+		if a.Command == "" || !strings.HasSuffix(a.Advice, a.Command) {
+			t.Errorf("advice %q has the command %q, want it to end with one", a.Advice, a.Command)
+		} else if admin.mustRun(strings.Fields(a.Command)[1:]...) == "" {
+			t.Errorf("%s printed nothing, want an answer", a.Command)
+		}
+	}
+	if len(done) < 2 {
+		t.Errorf("advice = %v, want some for the circuit and for the attacked link", done)
 	}
 }

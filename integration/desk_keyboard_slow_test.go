@@ -103,7 +103,7 @@ func (p *typist) useMitigationForms(at string) {
 	p.tabTo("[name=do]", kb.ArrowDown)
 	p.tabTo("#rate", "5Mbps")
 	p.tabTo("#life", "3h")
-	p.run(waitSubmitButton("limit to 5Mbps, same packets to 192.0.2.46 for 3 h"))
+	p.run(waitSubmitButton("rate 5Mbps, same packets to 192.0.2.46 for 3 h"))
 	p.tabTo("#reason", "ticket 4711")
 	p.wantOnScreen("change", "#reason")
 	p.send(":focus")

@@ -122,13 +122,17 @@ var layers = []layer{
 	// The controller returns the speaker's status as a type of bgp/wanted, so api imports that
 	// package.
 	{path: "api", may: []string{
-		"bgp/config/acl", "internal/importer", "internal/incident/transit/...",
+		"api/scope", "bgp/config/acl", "internal/importer", "internal/incident/transit/...",
 		"api/auth", "api/client", "api/internal/convert", "api/offline", "bgp/flowspec", "bgp/wanted", "controller",
 		"internal/monitor/certwatch", "internal/config/manifest", "internal/traffic/signature", "internal/flow", "internal/lib/format",
 		"internal/detect/rollout", "internal/monitor/canary", "internal/monitor/counters", "internal/monitor/linkusage", "internal/monitor/collectorhealth", "internal/incident/...", "internal/monitor/upstream", "internal/traffic/impact",
 		"internal/line/probes", "internal/monitor/members", "internal/health",
 		"internal/notify/mail", "policy", "policy/decide", "policy/attack", "policy/inventory", "policy/links", "policy/reason",
 		"policy/space", "proto/tidegate/v1",
+	}},
+	// What a customer may see. Reports and mail share it with the API.
+	{path: "api/scope", may: []string{
+		"api", "api/auth", "api/internal/convert", "internal/incident", "internal/traffic/impact", "policy/...", "proto/tidegate/v1",
 	}},
 	// The commands. They may import everything, unlike the packages that serve them.
 	{path: "cmd/tidegate", may: []string{anything}},
@@ -229,7 +233,7 @@ var layers = []layer{
 	{path: "internal/line/ports", may: []string{"internal/traffic/signature", "internal/flow/decode", "proto/tidegate/v1"}},
 	{path: "internal/flow/missingfields", pure: true},
 	{path: "internal/lib/format", pure: true},
-	{path: "internal/display", pure: true},
+	{path: "internal/display", may: []string{"proto/tidegate/v1"}},
 	{path: "internal/display/manual"},
 	{path: "internal/config/userinput", may: []string{"bgp/flowspec"}},
 	{path: "internal/importer", may: []string{"bgp/flowspec", "policy/inventory", "policy/reason", "proto/tidegate/v1"}},
@@ -305,7 +309,7 @@ var layers = []layer{
 		"policy", "policy/inventory", "policy/reason",
 	}},
 	{path: "internal/notify/mail", may: []string{
-		"controller", "internal/lib/format", "internal/incident", "internal/report", "policy", "policy/decide", "policy/attack", "policy/reason",
+		"api/scope", "controller", "internal/lib/format", "internal/incident", "internal/report", "policy", "policy/decide", "policy/attack", "policy/reason",
 		"internal/display/manual", "policy/inventory", "policy/links", "proto/tidegate/v1",
 	}},
 	{path: "internal/collector/replay", may: []string{
@@ -314,6 +318,7 @@ var layers = []layer{
 		"internal/flow/decode", "internal/flow/kafka", "internal/flow/nfdump", "internal/line/ports", "proto/tidegate/v1",
 	}},
 	{path: "internal/report", may: []string{
+		"api/scope", "policy/inventory",
 		"bgp/flowspec", "internal/lib/format", "internal/incident", "internal/report/plot", "policy/attack", "policy/reason", "proto/tidegate/v1",
 	}},
 	{path: "internal/health", may: []string{
@@ -368,8 +373,8 @@ var layers = []layer{
 	{path: "integration", may: []string{anything}},
 }
 
-// helpers lists small packages that import at most bgp/flowspec. Every layer may import them,
-// except that a pure layer may import only the pure ones.
+// helpers lists small packages that import at most bgp/flowspec or the API's messages. Every layer
+// may import them, except that a pure layer may import only the pure ones.
 var helpers = []string{"internal/display", "internal/config/spelling", "internal/config/strict", "internal/lib/atomicfile", "internal/flow/topdst", "internal/flow/missingfields", "internal/lib/format", "internal/line/congestion", "internal/lib/plaintext", "internal/lib/sleep", "internal/lib/skew", "internal/lib/tunnel", "internal/config/userinput", "policy/ident"}
 
 // pureStandard lists the standard library packages that a pure package may import. It excludes I/O,

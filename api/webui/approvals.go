@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/tidegate/tidegate/internal/display"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -121,21 +122,21 @@ func previewApproval(ctx context.Context, api *API, a *pb.Approval) (*approvalPr
 	one := &approvalPreview{Approval: g.GetApproval(), Verdict: g.GetVerdict(), Plan: g.GetPlan(), State: approvalStateToken(g), Mine: g.GetOwn(), MayReject: g.GetMayReject()}
 	about := g.GetMitigation()
 	var before, after []string
-	if about.GetPhase() != "pending" {
-		before = displayRules(about)
+	if about.GetPhase() != pb.PhasePending {
+		before = display.Rules(about)
 	}
 	for _, m := range g.GetAfter() {
-		if m.GetPhase() == "over" { // Approval would replace or withdraw this mitigation.
-			before = append(before, displayRules(m)...)
+		if m.GetPhase() == pb.PhaseOver { // Approval would replace or withdraw this mitigation.
+			before = append(before, display.Rules(m)...)
 			continue
 		}
-		after = append(after, displayRules(m)...)
+		after = append(after, display.Rules(m)...)
 		if about != nil && (one.Would.M == nil || m.GetId() == about.GetId()) {
 			one.Would = mitigationEffectsOf(m, one.Verdict, g.GetImpact())
 		}
 	}
 	one.Rules = diffRules(before, after)
-	if about.GetPhase() != "pending" || !slices.Equal(displayRules(about), after) {
+	if about.GetPhase() != pb.PhasePending || !slices.Equal(display.Rules(about), after) {
 		one.Outcome = one.Verdict.GetText()
 	}
 	k := one.Verdict.GetKind()
@@ -149,7 +150,7 @@ func previewApproval(ctx context.Context, api *API, a *pb.Approval) (*approvalPr
 func approvalStateToken(g *pb.GetApprovalResponse) string {
 	var rules []string
 	for _, m := range g.GetAfter() {
-		rules = append(rules, displayRules(m)...)
+		rules = append(rules, display.Rules(m)...)
 	}
 	a := g.GetApproval()
 	return a.GetId() + "@" + utcTime(a.GetAt()).Format("20060102T150405.000000000") + "@" + hashOf(rules...)

@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/health"
 	"github.com/tidegate/tidegate/internal/report/plot"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -34,7 +35,7 @@ func incidentURLForMitigation(ctx context.Context, api *API, r *http.Request) st
 		return ""
 	}
 	m := got.GetMitigation()
-	current, _ := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Mitigation: m.GetId(), Overlapping: m.GetPhase() != "over", Limit: shortAttackLimit})
+	current, _ := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Mitigation: m.GetId(), Overlapping: m.GetPhase() != pb.PhaseOver, Limit: shortAttackLimit})
 	for _, a := range current.GetAttacks() {
 		answers := a.GetMitigation() == m.GetId() || utcTime(m.GetCreated()).After(utcTime(a.GetFirstReported()))
 		sameVictim := a.GetCustomer() == m.GetCustomer() && a.GetLink() == ""
@@ -111,11 +112,11 @@ func buildAttackView(ctx context.Context, api *API, r *pageRequest, id string) (
 		return nil, err
 	}
 	m := got.GetMitigation()
-	v := &attackView{M: m, At: r.Now, Staff: r.Status != nil, Would: mitigationEffectsOf(m, nil, nil), Since: utcTime(m.GetCreated()), Ends: expectedEnd(m), Routers: enforcementByRouter(m, got.GetEvidence())}
+	v := &attackView{M: m, At: r.Now, Staff: r.Status != nil, Would: mitigationEffectsOf(m, nil, nil), Since: utcTime(m.GetCreated()), Ends: utcTime(display.ExpectedEnd(m)), Routers: enforcementByRouter(m, got.GetEvidence())}
 	if v.Customer, err = fetchCustomer(ctx, api, m.GetCustomer()); err != nil {
 		return nil, err
 	}
-	attacks, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Mitigation: id, Overlapping: m.GetPhase() != "over", Limit: maxAttacks})
+	attacks, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Mitigation: id, Overlapping: m.GetPhase() != pb.PhaseOver, Limit: maxAttacks})
 	if err != nil {
 		return nil, err
 	}
@@ -124,7 +125,7 @@ func buildAttackView(ctx context.Context, api *API, r *pageRequest, id string) (
 	v.Stale = health.IsStale(attacks, r.Now)
 	v.Now = sumAttacks(filter(attacks.GetAttacks(), func(a *pb.Attack) bool { return a.GetMitigation() == m.GetId() })...)
 	var t *pb.GetTrafficResponse
-	if v.Curve, t, err = fetchTrafficCurve(ctx, api, &pb.GetTrafficRequest{Mitigation: id, Last: durationpb.New(sparklineSpan), History: m.GetPhase() == "over"}); err != nil {
+	if v.Curve, t, err = fetchTrafficCurve(ctx, api, &pb.GetTrafficRequest{Mitigation: id, Last: durationpb.New(sparklineSpan), History: m.GetPhase() == pb.PhaseOver}); err != nil {
 		return nil, err
 	}
 	v.Curve.Marks, v.Summary = historyPlotMarks(m), t.GetSummary()
@@ -141,7 +142,7 @@ func buildAttackView(ctx context.Context, api *API, r *pageRequest, id string) (
 	}
 	v.Enforcing = len(filter(v.Routers, routerEnforcement.enforces))
 	v.May.Extend, v.May.Withdraw = api.mayExtendAndWithdraw(m)
-	running := m.GetPhase() != "over" && m.GetPhase() != "pending"
+	running := m.GetPhase() != pb.PhaseOver && m.GetPhase() != pb.PhasePending
 	v.May.Except = m.GetPolicy() != "" && running && api.May(pb.MitigationService_RemoveException_FullMethodName)
 	v.May.Change = api.May(pb.MitigationService_Change_FullMethodName)
 	v.Holders = staffRolesAllowed(pb.MitigationService_Withdraw_FullMethodName)
@@ -155,10 +156,10 @@ func buildAttackView(ctx context.Context, api *API, r *pageRequest, id string) (
 			v.Provider = all[0]
 		}
 	}
-	if len(m.GetRules()) > 0 && !m.GetAction().GetDivert() {
+	if len(m.GetRules()) > 0 {
 		// A blackhole at a provider is suspended from time to time, to test whether the attack
 		// continues. The mitigation then has no rules.
-		all := slices.DeleteFunc(strings.Split(m.GetAction().GetUpstream(), ","), func(name string) bool { return strings.Contains(name, "/") })
+		all, _ := display.Providers(m.GetAction())
 		v.Blackholers = strings.Join(all, ", ")
 	}
 	if ladder, next := m.GetLadder(), int(m.GetNext()); 0 < next && next <= len(ladder) {

@@ -52,7 +52,7 @@ func outcomeText(outcome string) string {
 // auditActionText says what an audit record did. If the node no longer knows the outcome, it lists
 // the kinds of change.
 func auditActionText(r *pb.AuditRecord) string {
-	if note := display.AuditNote(r.GetDifferences()); note != "" {
+	if note := r.GetNote(); note != "" {
 		return capitalize(note)
 	}
 	if r.GetOutcome() != "" {
@@ -78,7 +78,7 @@ func auditSubjectURL(s *pb.AuditSubject) string {
 		return "/attacks/" + name
 	case kind == "Incident":
 		return "/incidents/" + name
-	case kind == "Customer" && s.GetCustomerName() != "":
+	case (kind == "Customer" || kind == "Letter" || kind == "LinkPlan") && s.GetCustomerName() != "":
 		return "/customers/" + name
 	case kind == "Router":
 		return "/routers#r-" + name

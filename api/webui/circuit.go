@@ -68,6 +68,15 @@ func showCircuit(ctx context.Context, api *API, r *pageRequest) (any, error) {
 // Step returns the button for the next action, or nil if there is none.
 func (v *circuitView) Step() *actionButton { return circuitActionButton(v.GetAssessment()) }
 
+// Advice returns the text below that button. It names no command for the request, which the button
+// opens.
+func (v *circuitView) Advice() string {
+	if v.GetAssessment().GetAction() == incident.CallProvider {
+		return "Only the provider can relieve the circuit."
+	}
+	return v.GetAssessment().GetAdvice()
+}
+
 // Given describes the rules and routes that tidegate has sent to the provider, as a clause.
 func (v *circuitView) Given() string { return incident.DescribeProviderMeasures(v.GetCircuit()) }
 

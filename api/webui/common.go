@@ -5,7 +5,6 @@ import (
 	"context"
 	"slices"
 	"strings"
-	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -168,70 +167,6 @@ func contactsOf(c *pb.Customer) []contact {
 		return cmp.Compare(order(x), order(y))
 	})
 	return out
-}
-
-// currentActionText describes the action of a mitigation. It returns "suspended" for an active
-// mitigation without rules.
-func currentActionText(m *pb.Mitigation) string {
-	if m.GetPhase() == "active" && len(m.GetRules()) == 0 {
-		return "suspended"
-	}
-	return actionText(m.GetAction())
-}
-
-func actionText(a *pb.Action) string {
-	switch {
-	case a.GetDiscard():
-		return "discard"
-	case a.GetScrubber() != "":
-		return "divert to scrubber " + a.GetScrubber()
-	case a.GetRate() != "":
-		return "limit to " + a.GetRate()
-	case a.GetRedirect() != "", a.GetRedirectIp() != "" && !a.GetCopy():
-		return "redirect to " + a.GetRedirect() + a.GetRedirectIp()
-	case a.GetCopy():
-		return "copy to " + a.GetRedirectIp()
-	case a.GetMark() != "":
-		return "mark " + a.GetMark()
-	case a.GetRtbh():
-		return "blackhole"
-	case a.GetDivert():
-		return "divert to " + a.GetUpstream()
-	case a.GetUpstream() != "":
-		return upstreamActionText(a.GetUpstream())
-	default:
-		return "nothing"
-	}
-}
-
-// upstreamActionText describes what the providers in a comma-separated list do. One that is named
-// with a class of packets, such as "transit-a/ntp", discards only those. The others blackhole the
-// targets, and come first.
-func upstreamActionText(upstreams string) string {
-	names := strings.Split(upstreams, ",")
-	var parts []string
-	if all := filter(names, func(name string) bool { return !strings.Contains(name, "/") }); len(all) > 0 {
-		parts = append(parts, "blackhole at "+strings.Join(all, " and "))
-	}
-	if some := filter(names, func(name string) bool { return strings.Contains(name, "/") }); len(some) > 0 {
-		parts = append(parts, "discard at "+strings.Join(some, " and "))
-	}
-	return strings.Join(parts, ", and ")
-}
-
-// expectedEnd returns the time at which a mitigation is expected to end. That is the end of its
-// hold-down time or of the test during which its blackhole is suspended, if either applies, and
-// otherwise its expiry time.
-func expectedEnd(m *pb.Mitigation) time.Time {
-	switch {
-	case m.GetHeldUntil() != nil && len(m.GetRules()) == 0:
-		// The blackhole at the provider is suspended to test whether the transit circuit fills up
-		// again.
-		return utcTime(m.GetHeldUntil())
-	case m.GetHeldUntil() == nil && m.GetEndsAt() != nil:
-		return utcTime(m.GetEndsAt())
-	}
-	return utcTime(m.GetExpires())
 }
 
 // staffRolesAllowed returns the roles other than customer that may call method, joined by "or".

@@ -1,7 +1,6 @@
 package webui
 
 import (
-	"regexp"
 	"slices"
 
 	"github.com/tidegate/tidegate/internal/traffic/impact"
@@ -26,20 +25,6 @@ func mitigationEffectsOf(m *pb.Mitigation, v *pb.Verdict, estimate *pb.Impact) m
 // if the user may not see them.
 func (c mitigationEffects) Routers() int {
 	return max(int(c.M.GetRouterCount()), len(c.M.GetRouters()))
-}
-
-// displayRules returns the rules of a mitigation for display. If several rules share a rate limit,
-// each shows the mitigation's total limit instead of its own share.
-func displayRules(m *pb.Mitigation) []string {
-	rules, limit := slices.Clone(m.GetRules()), m.GetAction().GetRate()
-	if limit == "" || len(rules) < 2 {
-		return rules
-	}
-	share := regexp.MustCompile(`=> rate [^ ,]+`)
-	for i := range rules {
-		rules[i] = share.ReplaceAllLiteralString(rules[i], "=> rate "+limit+" (shared)")
-	}
-	return rules
 }
 
 // ruleDiff holds the rules that were removed and added between two lists.

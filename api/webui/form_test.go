@@ -121,7 +121,7 @@ func TestWritesAreConfirmedWithTheirOwnReason(t *testing.T) {
 		{operator, "/start?target=203.0.113.9&do=discard", "/start", "M1 is accepted: discard for 203.0.113.9, until"},
 		{operator, "/attacks/M1", "/attacks/M1/extend", "M1 is extended until"},
 		{operator, "/attacks/M1/change?life=3h", "/attacks/M1/change", "M1 is changed"},
-		{operator, "/attacks/M1/change?do=rate&rate=5Mbps", "/attacks/M1/change", "M2 replaces M1: limit to 5Mbps"},
+		{operator, "/attacks/M1/change?do=rate&rate=5Mbps", "/attacks/M1/change", "M2 replaces M1: rate 5Mbps"},
 		{operator, "/attacks/M2", "/attacks/M2/withdraw", "M2 is withdrawn"},
 		{operator, wide + "203.0.113.32/28", "/start", "M3 awaits approval"},
 		{approver, "/approvals", "/approvals/M3/approve", "You approved the request for M3"},

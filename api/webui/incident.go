@@ -130,13 +130,13 @@ func (v *incidentView) confirmStart(ctx context.Context, api *API, now time.Time
 		m := rule.M
 		byPerson := m.GetPolicy() == "" || m.GetApprovedAt() != nil
 		isRecent := now.Sub(utcTime(cmp.Or(m.GetApprovedAt(), m.GetCreated()))) < confirmationPeriod
-		if byPerson && isRecent && m.GetPhase() == "active" && len(m.GetRules()) > 0 {
+		if byPerson && isRecent && m.GetPhase() == pb.PhaseActive && len(m.GetRules()) > 0 {
 			v.Started = m
 			v.Delivered = anyRouterHasRules(ctx, api, m.GetId())
 			next := v.Lead.GetAssessment().GetAction()
 			// The assessment may still advise the prepared rule that has just been started.
-			isDone := next == "start_rule" && v.Lead.GetPrepared() == nil
-			if v.Delivered && (isDone || next == "suggest_rule" || next == "check_line") {
+			isDone := next == pb.NextStartRule && v.Lead.GetPrepared() == nil
+			if v.Delivered && (isDone || next == pb.NextSuggestRule || next == pb.NextCheckLine) {
 				v.Step = nil
 			}
 			return

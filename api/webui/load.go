@@ -75,7 +75,7 @@ func (v *loadView) Step() *actionButton {
 
 // Advice returns the next step of the diagnosis, with its command separated from the text.
 func (v *loadView) Advice() struct{ Text, Command string } {
-	text, command := display.SplitAdvice(v.GetDiagnosis().GetAdvice())
+	text, command := display.NextStep(v.GetDiagnosis())
 	return struct{ Text, Command string }{text, command}
 }
 

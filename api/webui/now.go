@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/health"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/lib/format"
@@ -110,12 +111,12 @@ type mitigationRow struct {
 // the mitigation is therefore no longer being renewed.
 func (r mitigationRow) Renewed(now time.Time) bool {
 	m := r.M
-	automatic := m.GetPolicy() != "" && m.GetPhase() == "active"
+	automatic := m.GetPolicy() != "" && m.GetPhase() == pb.PhaseActive
 	timeLimited := m.GetHeldUntil() != nil || m.GetBreakGlassUntil() != nil
 	if len(r.Attacks) == 0 || !automatic || timeLimited {
 		return false
 	}
-	return expectedEnd(m).Sub(now) > m.GetLifetime().AsDuration()/3
+	return utcTime(display.ExpectedEnd(m)).Sub(now) > m.GetLifetime().AsDuration()/3
 }
 
 // FalseAlarm reports whether an operator has marked one of the attacks as a false alarm.
@@ -329,14 +330,14 @@ func (v *homeView) addMitigationRows(ctx context.Context, api *API, list *pb.Lis
 		id := m.GetId()
 		known[id] = m
 		if health.CutsOff(m) {
-			v.Offline = append(v.Offline, m.GetPieces()...)
+			v.Offline = append(v.Offline, m.GetOffline()...)
 		}
 		inAlarm := slices.ContainsFunc(v.Hit, func(h affectedCustomer) bool { return h.GetMitigation() == id && h.GetHit() })
-		if attacks[id] == nil && m.GetPhase() != "pending" && !inAlarm {
+		if attacks[id] == nil && m.GetPhase() != pb.PhasePending && !inAlarm {
 			v.All = append(v.All, mitigationRow{attackStats: attackStats{Effect: effects[id]}.forMitigation(id), M: m})
 		}
-		expiringManual := m.GetPhase() != "pending" && m.GetPolicy() == "" && m.GetExpires() != nil
-		if end := expectedEnd(m); expiringManual && end.Sub(now) < expiryWarningPeriod {
+		expiringManual := m.GetPhase() != pb.PhasePending && m.GetPolicy() == "" && m.GetExpires() != nil
+		if end := utcTime(display.ExpectedEnd(m)); expiringManual && end.Sub(now) < expiryWarningPeriod {
 			extend, _ := api.mayExtendAndWithdraw(m)
 			v.Todo = append(v.Todo, pendingDecision{Until: end, Ends: m, Reported: attacks[id] != nil, Extend: extend})
 		}
@@ -433,7 +434,7 @@ func (v *homeView) addTrafficCurve(ctx context.Context, api *API) error {
 		if err != nil {
 			return err
 		}
-		if l := last.GetMitigations(); len(l) > 0 && l[0].GetPhase() == "over" {
+		if l := last.GetMitigations(); len(l) > 0 && l[0].GetPhase() == pb.PhaseOver {
 			v.Last = l[0]
 		}
 		req.Last = durationpb.New(24 * time.Hour)

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/attack"
@@ -200,7 +201,7 @@ func TestHomePageShowsMitigationDuringAndAfterAttack(t *testing.T) {
 	s.checkPage("operator/olga", "/", "after the attack renewed automatically")
 	// A mitigation that is about to expire is not shown as renewed.
 	m := s.mitigation("M1")
-	if r := (mitigationRow{attackStats: sumAttacks(&pb.Attack{}), M: m}); r.Renewed(expectedEnd(m).Add(-time.Second)) {
+	if r := (mitigationRow{attackStats: sumAttacks(&pb.Attack{}), M: m}); r.Renewed(utcTime(display.ExpectedEnd(m)).Add(-time.Second)) {
 		t.Error("Renewed(1s before the expiry) = true, want false")
 	}
 	s.signal(attack.Signal{Source: "flowmon", AttackID: "a", Seq: 2, Kind: attack.SignalEnd})

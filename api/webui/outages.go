@@ -33,7 +33,7 @@ func fetchRoutersWithoutSession(ctx context.Context, api *API, st *pb.StatusResp
 		}
 	}
 	for _, p := range list.GetPeers() {
-		if p.GetState() == "established" {
+		if p.GetState() == pb.SessionEstablished {
 			delete(causes, p.GetRouter())
 		}
 	}

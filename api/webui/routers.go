@@ -82,7 +82,7 @@ func showRouters(ctx context.Context, api *API, r *pageRequest) (any, error) {
 		if i := slices.IndexFunc(v.Nodes, func(n *pb.Node) bool { return n.GetId() == p.GetNode() }); i >= 0 {
 			one.Sessions[i] = p
 		}
-		if p.GetState() == "established" {
+		if p.GetState() == pb.SessionEstablished {
 			one.Up++
 		}
 		one.Rules = max(one.Rules, p.GetRulesSent())

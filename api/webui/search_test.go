@@ -116,7 +116,7 @@ func TestPoliciesPageListsPoliciesAndDetectors(t *testing.T) {
 	)
 	// The detector flowmon has no document but reports an attack, and fnm has only a document.
 	s.report("a", "203.0.113.9")
-	s.checkPage("viewer/vera", "/policies", "2 detectors", "fnm No current report 0.5 0 0", "flowmon Reporting", "SYN flood limit to 10Mbps", "kind: Policy")
+	s.checkPage("viewer/vera", "/policies", "2 detectors", "fnm No current report 0.5 0 0", "flowmon Reporting", "SYN flood rate 10Mbps", "kind: Policy")
 }
 
 // TestSearchIgnoresPort checks that an address with a port, as copied from a log, finds its owner.

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidegate/tidegate/internal/config/spelling"
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -121,7 +122,7 @@ func showStart(ctx context.Context, api *API, r *pageRequest) (any, error) {
 	}
 	m := v.Would.M
 	v.Strip = addressStripOf(m)
-	v.Rules = diffRules(displayRules(o.Old), displayRules(m))
+	v.Rules = diffRules(display.Rules(o.Old), display.Rules(m))
 	if life, err := spelling.Duration(o.Life); err == nil && m.GetId() == o.Old.GetId() {
 		// The mitigation keeps its ID, so only its end time changes.
 		v.Lasts = life
@@ -130,7 +131,7 @@ func showStart(ctx context.Context, api *API, r *pageRequest) (any, error) {
 		v.Acts += float64(uint64(1) << (32 - p.Bits()))
 	}
 	if was := q.Get("was"); was != "" {
-		v.Outdated, v.Was = true, diffRules(strings.FieldsFunc(was, func(r rune) bool { return r == '\r' || r == '\n' }), displayRules(m))
+		v.Outdated, v.Was = true, diffRules(strings.FieldsFunc(was, func(r rune) bool { return r == '\r' || r == '\n' }), display.Rules(m))
 	}
 	v.Name, err = fetchCustomerName(ctx, api, m.GetCustomer())
 	return v, err
@@ -206,7 +207,7 @@ func handleStartOrChange(ctx context.Context, api *API, f *form) (outcome, error
 		return outcome{}, err
 	}
 	wasPreviewed := strings.HasPrefix(f.PostFormValue("digest"), o.digest()+".")
-	if wasPreviewed && o.Old.GetPhase() == "over" {
+	if wasPreviewed && o.Old.GetPhase() == pb.PhaseOver {
 		// If this form has ended the mitigation and was submitted twice, the API repeats its
 		// response. Otherwise it refuses the change.
 		return o.apply(ctx, api, f)
@@ -268,5 +269,5 @@ func (o mitigationForm) apply(ctx context.Context, api *API, f *form) (outcome, 
 	} else if o.Old != nil {
 		what = fmt.Sprintf("%s replaces %s", id, o.Old.GetId())
 	}
-	return confirm("/attacks/"+id, "%s: %s for %s, until %s UTC.", what, actionText(m.GetAction()), targetsText(m.GetTargets()), formatTimeOfDay(m.GetExpires())), nil
+	return confirm("/attacks/"+id, "%s: %s for %s, until %s UTC.", what, display.Action(m.GetAction()), targetsText(m.GetTargets()), formatTimeOfDay(m.GetExpires())), nil
 }

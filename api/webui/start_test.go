@@ -89,7 +89,7 @@ func TestPagesShowSharedRateLimit(t *testing.T) {
 func TestChangeFormExtendsOrReplacesMitigation(t *testing.T) {
 	s := newSite(t)
 	s.start("203.0.113.9", "proto udp sport 53", &pb.Action{Rate: "50Mbps"})
-	s.checkPage("operator/olga", "/attacks/M1/change", "Edit a field", "Keep: limit to 50Mbps")
+	s.checkPage("operator/olga", "/attacks/M1/change", "Edit a field", "Keep: rate 50Mbps")
 	s.checkPage("viewer/vera", "/attacks/M1/change?do=discard", "Changing this mitigation requires role admin or operator")
 	// Each step submits the form of mitigation id with the query. The field next is the resulting
 	// mitigation, and rule is its only rule. The lifetime of 3h from the first step must carry

@@ -20,7 +20,7 @@ type badge struct{ Class, Text string }
 // themselves.
 func statusBadge(code string) badge {
 	class := code
-	if code == incident.NeedsYou {
+	if code == incident.NeedsYou || code == incident.Full {
 		class = "hurt"
 	}
 	return badge{cmp.Or(class, "no"), capitalize(incident.StatusText(code))}
@@ -56,21 +56,21 @@ func nextActionButton(api *API, a *pb.Attack, others []*pb.Attack) *actionButton
 	switch {
 	case circuitActionButton(a.GetAssessment()) != nil:
 		return circuitActionButton(a.GetAssessment())
-	case next == "approve":
+	case next == pb.NextApprove:
 		return &actionButton{template.URL(api.approvalURL(id)), "Review " + id}
-	case next == "filter_on_routers" && a.GetLink() != "":
+	case next == pb.NextFilterOnRouters && a.GetLink() != "":
 		return &actionButton{suggestion, "Signature and access list"}
-	case next == "filter_on_routers":
+	case next == pb.NextFilterOnRouters:
 		return &actionButton{template.URL(attackURL(a) + "#attack"), "See what to filter on the routers"}
-	case next == "call_provider":
+	case next == pb.NextCallProvider:
 		return &actionButton{template.URL(attackURL(a) + "#request"), "Send the request to the provider"}
-	case next == "review_rule" && api.May(pb.MitigationService_Change_FullMethodName):
+	case next == pb.NextReviewRule && api.May(pb.MitigationService_Change_FullMethodName):
 		return &actionButton{template.URL("/attacks/" + id + "/change"), "Change " + id + " …"}
-	case next == "check_routers":
+	case next == pb.NextCheckRouters:
 		return &actionButton{"/routers", "Check the routers"}
-	case next == "check_line":
+	case next == pb.NextCheckLine:
 		return &actionButton{template.URL("/customers/" + a.GetCustomer()), "Check the line, or call the customer"}
-	case next == "suggest_rule" && (id != "" || a.GetEffect().GetAttackBitsPerSecond() > 0):
+	case next == pb.NextSuggestRule && (id != "" || a.GetEffect().GetAttackBitsPerSecond() > 0):
 		return &actionButton{suggestion, "Suggest rules from flows"}
 	case next != "" || needsOperator(a):
 		return startButton(api, withSameVectorTargets(a, others))

@@ -46,7 +46,7 @@ func showSuggestion(ctx context.Context, api *API, r *pageRequest) (any, error) 
 	v.Lists = got.GetAccessLists()
 	v.Links = got.GetLinks()
 	v.profiles = got.GetProfiles()
-	v.Request = circuitActionButton(&pb.Assessment{Action: incident.CallProvider, Upstream: got.GetFullUpstream()})
+	v.Request = circuitActionButton(incident.ProviderRequest(got.GetFullUpstream()))
 	if status.Code(err) == codes.InvalidArgument {
 		v.Problem, err = status.Convert(err).Message(), nil
 	}

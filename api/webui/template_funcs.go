@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"net/url"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -44,10 +45,9 @@ func templateFuncs() template.FuncMap {
 			return s.draw("Solid: addresses that the rules cover. Outlined: addresses that they do not cover")
 		},
 		"vector": func(v string) string { return attack.Vector(v).Words() },
-		"done":   currentActionText, "ending": expectedEnd, "state": mitigationStateToken, "startFor": startPreviewURL, "blackholeAt": blackholePreviewURL,
-		"action": actionText, "rules": displayRules, "targets": targetsText, "name": customerName, "yaml": asYAML,
+		"done":   display.CurrentAction, "ending": display.ExpectedEnd, "state": mitigationStateToken, "startFor": startPreviewURL, "blackholeAt": blackholePreviewURL,
+		"action": display.Action, "rules": display.Rules, "targets": targetsText, "name": customerName, "yaml": asYAML,
 		"figures": sumAttacks, "summaryAt": attackURL, "percent": formatPercent, "plural": format.Plural, "subject": countWithVerb,
-		"match":      func(rule string) string { match, _, _ := strings.Cut(rule, " => "); return match },
 		"more":       func(n int, l []string) int { return max(0, len(l)-n) },
 		"sub":        func(a, b int) int { return a - b },
 		"short":      truncateName,
@@ -60,9 +60,9 @@ func templateFuncs() template.FuncMap {
 		"title": capitalize, "sentence": asSentence, "planned": describeApplyPlan, "asks": approvalSummary, "place": displayPrefix, "first": firstN[string],
 		"sampling": display.Sampling, "timeouts": display.Timeouts,
 		"utilization": formatUtilization, "bounds": display.ExceptionBounds, "dimension": display.BreakdownHeading, "barWidth": barWidth, "breakdowns": trafficBreakdownsOf,
-		"status": statusBadge, "explain": statusSentence, "decision": verdictSentence, "proposed": preparedActionText, "cost": preparedEffectText, "gets": display.DeliveredShare,
+		"status": statusBadge, "shownStatus": incident.ShownStatus, "explain": statusSentence, "decision": verdictSentence, "proposed": preparedActionText, "cost": preparedEffectText, "gets": display.DeliveredShare,
 		"healthBadge": healthBadge, "findingBadge": findingBadge, "partAt": partURL, "circuitLoad": health.CircuitLoad, "marked": incident.DescribeMark,
-		"auditAction": auditActionText, "auditNote": display.AuditNote, "subjectAt": auditSubjectURL, "subjectTargets": auditTargetsText,
+		"auditAction": auditActionText, "subjectAt": auditSubjectURL, "subjectTargets": auditTargetsText,
 		"proposalOutcome": display.ProposalOutcome,
 		"confidence":      display.Confidence, "contradicted": incident.DescribeContradiction, "recordAt": recordedAttackURL, "firstTarget": firstTargetText,
 		"reason": display.AuditReason, "happened": display.EventTitle, "packets": format.Packets,
@@ -148,14 +148,15 @@ func asSentence(s string) string { return display.Sentence(s) }
 // approvalSummary describes an approval request briefly enough for a button, such as "discard for
 // 203.0.113.10 and more".
 func approvalSummary(a *pb.Approval) string {
-	description := a.GetWhat()
-	switch a.GetKind() {
-	case "start":
-		return shortenStartRequest(description)
-	case "step", "relax", "extend":
-		return a.GetId() + ": " + description
+	switch targets := a.GetTargets(); {
+	case len(targets) == 1:
+		return display.Action(a.GetAction()) + " for " + displayPrefix(targets[0])
+	case len(targets) > 1:
+		return display.Action(a.GetAction()) + " for " + displayPrefix(targets[0]) + " and more"
+	case slices.Contains([]string{"step", "relax", "extend"}, a.GetKind()):
+		return a.GetId() + ": " + a.GetWhat()
 	default:
-		return description
+		return a.GetWhat()
 	}
 }
 

@@ -2,24 +2,14 @@ package webui
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/report/plot"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
-
-func TestActionTextNamesProvidersThatBlackhole(t *testing.T) {
-	for upstream, want := range map[string]string{
-		"a,b":     "blackhole at a and b",
-		"a/ntp":   "discard at a/ntp",
-		"a/ntp,b": "blackhole at b, and discard at a/ntp",
-	} {
-		if got := actionText(&pb.Action{Upstream: upstream}); got != want {
-			t.Errorf("actionText(%q) = %q, want %q", upstream, got, want)
-		}
-	}
-}
 
 func TestNearbyChartLabelsAreMerged(t *testing.T) {
 	var marks []plot.Mark
@@ -45,4 +35,11 @@ func TestOnlyCustomersSeeOperatorContacts(t *testing.T) {
 
 func TestStartFormReadsMultiplierAsBits(t *testing.T) {
 	newSite(t).checkPage("operator/olga", "/start?target=203.0.113.9&do=rate&rate=1,5G", "At most 1.5Gbps")
+}
+
+func TestCircuitPageNamesNoCommandForItsButton(t *testing.T) {
+	v := &circuitView{Incident: &pb.Incident{Assessment: incident.ProviderRequest("transit-a")}}
+	if v.Step() == nil || strings.Contains(v.Advice(), "tidegate") {
+		t.Errorf("button = %v, advice = %q; want a button, and advice without a command", v.Step(), v.Advice())
+	}
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // TestRulesShowsRateLimitOfEveryMitigation checks that the rules command shows every shared rate
-// limit, even with more mitigations than newMitigationLookup fetches one by one.
+// limit, even with more mitigations than fit on the first page.
 func TestRulesShowsRateLimitOfEveryMitigation(t *testing.T) {
 	s := newShell(t)
 	if code, _, stderr := s.run(s.pki.Admin, strings.Replace(inventory, "max_prefix: 100", "max_prefix: 1000", 1), "apply", "-f", "-"); code != 0 {

@@ -109,14 +109,3 @@ func AuditReason(by, reason string) string {
 	}
 	return format.LeaderReasonText(reason)
 }
-
-// AuditNote describes an audit record's change to an incident, such as "marked as not an attack".
-// It returns "" if there is no such change. The argument holds the record's differences.
-func AuditNote(differences []string) string {
-	for _, line := range differences {
-		if object, note, _ := strings.Cut(line, ": "); strings.HasPrefix(object, "Incident/") {
-			return note
-		}
-	}
-	return ""
-}

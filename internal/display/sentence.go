@@ -24,12 +24,13 @@ func Sentence(s string) string {
 	return s + "."
 }
 
-// SplitAdvice separates advice from the command that may end it. The text keeps the colon that
-// introduces the command.
-func SplitAdvice(advice string) (text, command string) {
-	text, arguments, found := strings.Cut(advice, ": tidegate ")
-	if !found {
-		return advice, ""
-	}
-	return text + ":", "tidegate " + arguments
+// Advice is a message that recommends a next step, such as a pb.Assessment or a pb.Diagnosis.
+type Advice interface {
+	GetAdvice() string
+	GetCommand() string
+}
+
+// NextStep returns the text of the advice without its command, and that command, which may be "".
+func NextStep(a Advice) (text, command string) {
+	return strings.TrimSpace(strings.TrimSuffix(a.GetAdvice(), a.GetCommand())), a.GetCommand()
 }

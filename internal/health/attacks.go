@@ -150,7 +150,7 @@ func attackProblem(victim string, a *pb.Attack) Problem {
 	if p.Incident != "" {
 		p.Command = "tidegate attack show " + p.Incident
 	}
-	return p.withAdvice(explainAttack(a), a.GetAssessment().GetAdvice())
+	return p.withAdvice(explainAttack(a), stepOf(a.GetAssessment()))
 }
 
 // explainAttack returns the mark and the explanation of an attack's status, as sentences.

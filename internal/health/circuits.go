@@ -1,7 +1,6 @@
 package health
 
 import (
-	"cmp"
 	"time"
 
 	"github.com/tidegate/tidegate/internal/display"
@@ -55,8 +54,11 @@ func congestionText(u *pb.UpstreamStatus) string {
 }
 
 // congestionAdvice returns the next step for a congested circuit.
-func congestionAdvice(u *pb.UpstreamStatus) string {
-	return cmp.Or(u.GetIncident().GetAssessment().GetAdvice(), "Follow the load with: tidegate upstream list")
+func congestionAdvice(u *pb.UpstreamStatus) step {
+	if a := u.GetIncident().GetAssessment(); a.GetAdvice() != "" {
+		return stepOf(a)
+	}
+	return step{"Follow the load with:", "tidegate upstream list"}
 }
 
 func (f *Facts) checkCircuits() *Part {

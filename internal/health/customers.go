@@ -8,7 +8,6 @@ import (
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/internal/monitor/collectorhealth"
-	"github.com/tidegate/tidegate/internal/report"
 	"github.com/tidegate/tidegate/internal/traffic/impact"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -153,7 +152,7 @@ func (f *Facts) affectedCustomers() []Customer {
 
 // CutsOff reports whether a mitigation currently discards all traffic to its targets.
 func CutsOff(m *pb.Mitigation) bool {
-	return m.GetPhase() != "pending" && len(m.GetRules()) > 0 && report.DiscardsAllTraffic(m)
+	return m.GetPhase() != pb.PhasePending && len(m.GetRules()) > 0 && len(m.GetOffline()) > 0
 }
 
 func cutOffText(m *pb.Mitigation) string {

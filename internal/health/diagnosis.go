@@ -2,7 +2,6 @@ package health
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"time"
 
@@ -56,8 +55,8 @@ type CustomerFacts struct {
 
 // finding is the result of one check, with the verdict and the advice that apply if it is decisive.
 type finding struct {
-	state, text     string
-	verdict, advice string
+	state, text, verdict string
+	advice               step
 	// incident, mitigation and upstream name what the advice refers to.
 	incident, mitigation, upstream string
 }
@@ -74,7 +73,7 @@ func Diagnose(f CustomerFacts) *pb.Diagnosis {
 	out := &pb.Diagnosis{Cause: CauseNone}
 	decisive := finding{
 		verdict: "Nothing that tidegate sees slows this customer.",
-		advice:  "Look at the customer's own network and firewall, and at the remote site.",
+		advice:  step{text: "Look at the customer's own network and firewall, and at the remote site."},
 	}
 	if i := slices.IndexFunc(findings, func(c finding) bool { return c.state == FindingProblem }); i >= 0 {
 		out.Cause, decisive = subjects[i], findings[i]
@@ -82,14 +81,16 @@ func Diagnose(f CustomerFacts) *pb.Diagnosis {
 		out.Cause, decisive = CauseUnknown, findings[i]
 		decisive.verdict = "No cause is found, but " + decisive.verdict
 	}
-	out.Verdict, out.Advice = decisive.verdict, decisive.advice
+	out.Verdict = decisive.verdict
 	out.Incident, out.Mitigation, out.Upstream = decisive.incident, decisive.mitigation, decisive.upstream
 	if f.ForCustomer {
-		out.Advice = "If your connection is slow, contact the operator, who can also check the rest of the network."
+		decisive.advice = step{text: "If your connection is slow, contact the operator, who can also check the rest of the network."}
 		if out.GetCause() == CauseNone {
 			out.Verdict = "Your line is clear, and neither an attack nor a rule slows it."
 		}
 	}
+	out.Command = decisive.advice.command
+	out.Advice = joinNonEmpty(" ", decisive.advice.text, out.GetCommand())
 	for i, c := range findings {
 		out.Findings = append(out.Findings, &pb.Finding{Subject: subjects[i], State: c.state, Text: c.text})
 	}
@@ -97,7 +98,7 @@ func Diagnose(f CustomerFacts) *pb.Diagnosis {
 }
 
 func (f *CustomerFacts) checkTransit() finding {
-	const advice = "Find out why: tidegate upstream list"
+	advice := step{"Find out why:", "tidegate upstream list"}
 	if f.Upstreams == nil {
 		return finding{state: FindingUnknown, text: "unknown: the leader did not answer in time", verdict: "the load of the transit circuits is unknown.", advice: advice}
 	}
@@ -120,7 +121,7 @@ func (f *CustomerFacts) checkTransit() finding {
 	if len(all) == 0 {
 		return finding{
 			state: FindingUnknown, text: "unknown: no Upstream document describes a transit circuit", verdict: "no transit circuit is monitored.",
-			advice: "Check the load of the transit circuits on the routers, and then the customer's own network.",
+			advice: step{text: "Check the load of the transit circuits on the routers, and then the customer's own network."},
 		}
 	}
 	var loads []string
@@ -134,7 +135,7 @@ func (f *CustomerFacts) checkAttacks() finding {
 	if IsStale(f.Attacks, f.Now) {
 		return finding{
 			state: FindingUnknown, text: "unknown: this node has no current list of attacks from the leader",
-			verdict: "it is unknown whether there is an attack.", advice: "Check the nodes: tidegate status",
+			verdict: "it is unknown whether there is an attack.", advice: step{"Check the nodes:", "tidegate status"},
 		}
 	}
 	worst := WorstPerCustomer(f.Attacks.GetAttacks())
@@ -144,13 +145,13 @@ func (f *CustomerFacts) checkAttacks() finding {
 	if state := f.Detection.GetState(); state == collectorhealth.Lost || state == collectorhealth.Unknown {
 		return finding{
 			state: FindingUnknown, text: "unknown: none is reported, but detection is not known to work",
-			verdict: "an attack may go undetected.", advice: "Check the collectors: tidegate detector status",
+			verdict: "an attack may go undetected.", advice: step{"Check the collectors:", "tidegate detector status"},
 		}
 	}
 	if why := f.Attacks.GetUnchecked(); why != "" {
 		return finding{
 			state: FindingUnknown, text: "unknown: none is reported, but " + why,
-			verdict: "harm may go unnoticed.", advice: "Check the collectors: tidegate detector status",
+			verdict: "harm may go unnoticed.", advice: step{"Check the collectors:", "tidegate detector status"},
 		}
 	}
 	return finding{state: FindingOK, text: "none is reported"}
@@ -162,13 +163,13 @@ func (f *CustomerFacts) checkAttack(a *pb.Attack) finding {
 	what = joinNonEmpty(" on ", what, format.ListAtMost(a.GetTargets(), 1))
 	out := finding{
 		state: FindingOK, text: joinNonEmpty(". ", incident.StatusText(a.GetStatus())+": "+what, incident.DescribeMark(a.GetMark())),
-		advice: a.GetAssessment().GetAdvice(), incident: a.GetIncident(), mitigation: a.GetAssessment().GetMitigation(),
+		advice: stepOf(a.GetAssessment()), incident: a.GetIncident(), mitigation: a.GetAssessment().GetMitigation(),
 	}
-	if action := a.GetAssessment().GetAction(); action == "check_line" {
+	if action := a.GetAssessment().GetAction(); action == pb.NextCheckLine {
 		// The attack's own advice leads to this diagnosis.
-		out.advice = "Check the customer's port, or call them."
+		out.advice = step{text: "Check the customer's port, or call them."}
 	} else if action == "" {
-		out.advice = "Follow the attack: tidegate attack list --customer " + a.GetCustomer()
+		out.advice = step{"Follow the attack:", "tidegate attack list --customer " + a.GetCustomer()}
 	}
 	switch {
 	case a.GetStatus() == incident.NeedsYou && a.GetEffect().GetHarms():
@@ -190,7 +191,7 @@ func (f *CustomerFacts) checkRules() finding {
 	blame := func(id, text string) finding {
 		return finding{
 			state: FindingProblem, text: text, verdict: "A rule of tidegate is the cause: " + text + ".", mitigation: id,
-			advice: "If the customer needs that traffic, narrow or withdraw the rule: tidegate mitigation show " + id,
+			advice: step{"If the customer needs that traffic, narrow or withdraw the rule:", "tidegate mitigation show " + id},
 		}
 	}
 	effects := map[string]*pb.Effect{}
@@ -252,7 +253,7 @@ func (f *CustomerFacts) isLineOverloaded() bool {
 }
 
 func (f *CustomerFacts) checkLine() finding {
-	const checkPort = "Check the customer's port, or call them."
+	checkPort := step{text: "Check the customer's port, or call them."}
 	line := collectorhealth.DescribeLine(f.Load.GetLine())
 	load := ""
 	if f.Load.DeliveredBitsPerSecond != nil {
@@ -272,13 +273,13 @@ func (f *CustomerFacts) checkLine() finding {
 			out.verdict = "The line is full, at " + load + "."
 		}
 		if host := f.busiestHost(); host != "" {
-			out.advice = fmt.Sprintf("Ask the customer whether the traffic to %s is wanted. If not, derive a rule: tidegate mitigation suggest %[1]s", host)
+			out.advice = step{"Ask the customer whether the traffic to " + host + " is wanted. If not, derive a rule:", "tidegate mitigation suggest " + host}
 		}
 		return out
 	case f.SharedCircuitFull:
 		return finding{
 			state: FindingProblem, text: "its shared circuit is full", verdict: "The access circuit that this line shares with others is full.",
-			advice: "See whose traffic fills it: tidegate customer traffic",
+			advice: step{"See whose traffic fills it:", "tidegate customer traffic"},
 		}
 	case state == congestion.Clear:
 		return finding{state: FindingOK, text: line.State}

@@ -167,13 +167,20 @@ func (f *Facts) unchecked(name string, severity State, command string) *Part {
 	return p
 }
 
-// withAdvice returns p with an explanation and the API's advice, which may end with a command. That
-// command then replaces p's own.
-func (p Problem) withAdvice(explanation, advice string) Problem {
-	text, command := display.SplitAdvice(advice)
-	p.Command = cmp.Or(command, p.Command)
-	p.Advice = joinNonEmpty(" ", explanation, text)
+// withAdvice returns p with an explanation and a next step. If the step has a command, it replaces
+// p's own.
+func (p Problem) withAdvice(explanation string, next step) Problem {
+	p.Command = cmp.Or(next.command, p.Command)
+	p.Advice = joinNonEmpty(" ", explanation, next.text)
 	return p
+}
+
+// step is a recommended next step. The command may be empty.
+type step struct{ text, command string }
+
+func stepOf(a *pb.Assessment) step {
+	text, command := display.NextStep(a)
+	return step{text, command}
 }
 
 // joinNonEmpty joins the parts that are not empty.

@@ -26,7 +26,7 @@ func idleCircuit() *pb.ListUpstreamsResponse {
 func fill(r *pb.ListUpstreamsResponse) {
 	u := r.GetUpstreams()[0]
 	u.Full, u.BitsPerSecond = true, new(40e9)
-	u.Incident = &pb.Incident{Id: "I1", Assessment: &pb.Assessment{Advice: incident.ProviderRequestAdvice(u.GetName())}}
+	u.Incident = &pb.Incident{Id: "I1", Assessment: incident.ProviderRequest(u.GetName())}
 }
 
 func attackOn(customer, status string) *pb.Attack {
@@ -91,7 +91,7 @@ func TestSummarize(t *testing.T) {
 			f.Attacks.Attacks = append(f.Attacks.Attacks, attackOn("a", incident.Checking), attackOn("b", incident.Checking), attackOn("c", incident.Protected))
 		}, Urgent, "tidegate attack show I2", "1 customer needs you, 1 is being checked, 8 are fine."},
 		{"a blackhole and a full line", func(f *Facts) {
-			f.Active = []*pb.Mitigation{{Id: "M1", Customer: "a", Rules: []string{"r"}, Action: &pb.Action{Rtbh: true}}}
+			f.Active = []*pb.Mitigation{{Id: "M1", Customer: "a", Rules: []string{"r"}, Offline: []string{"192.0.2.1/32"}}}
 			f.Lines = []*pb.LineLoad{{Customer: "b", DeliveredBitsPerSecond: new(1e9), CapacityBitsPerSecond: 1e9}}
 		}, OK, "", "2 customers are impaired, 8 are fine."},
 	} {

@@ -40,7 +40,8 @@ func (row *MergedAttack) buildAssessment(v StatusWithReason) *pb.Assessment {
 	if v.Reason == CutOffCode {
 		out.Mitigation = formatMitigationID(row.CutOffBy)
 	}
-	out.Action, out.Advice = row.nextAction(v, out.GetMitigation(), out.GetTarget())
+	action, text, command := row.nextAction(v, out.GetMitigation(), out.GetTarget())
+	advise(out, action, text, command)
 	row.adviseForFullCircuit(v, out)
 	return out
 }
@@ -128,12 +129,22 @@ func formatQuietSince(since time.Time) string {
 }
 
 // UnassignedAdvice is the next action for a flood on unassigned space that no rule stops.
-const UnassignedAdvice = "If the addresses are in use, add them to the inventory. " +
-	"To keep the flood off a transit circuit, send the provider the output of: tidegate upstream request"
+const UnassignedAdvice = unassignedRemedy + " " + unassignedCommand
 
-// OutrunAdvice is the next action for an attack that changes faster than its rules. The target's
-// prefix must be appended.
-const OutrunAdvice = "Start a rule for the traffic that the target does not need. To see what it usually receives: tidegate attack show -o wide "
+const (
+	unassignedRemedy = "If the addresses are in use, add them to the inventory. " +
+		"To keep the flood off a transit circuit, send the provider the output of:"
+	unassignedCommand = "tidegate upstream request"
+)
+
+// These are the next action for an attack that changes faster than its rules, and its parts. The
+// target's prefix must be appended to OutrunAdvice and OutrunCommand.
+const (
+	OutrunAdvice  = outrunText + " " + OutrunCommand
+	OutrunRemedy  = "Start a rule for the traffic that the target does not need."
+	OutrunCommand = "tidegate attack show -o wide "
+	outrunText    = OutrunRemedy + " To see what it usually receives:"
+)
 
 // ruleDropsLegitimateTraffic reports whether the evidence shows that a rule drops legitimate traffic.
 func (row *MergedAttack) ruleDropsLegitimateTraffic(v StatusWithReason) bool {
@@ -151,45 +162,44 @@ func (row *MergedAttack) targetsProtectedAddress() bool {
 	return row.Link.IsValid() || (row.TargetsInfrastructure() && !row.TargetsUnassignedSpace())
 }
 
-// nextAction returns the action that an operator should take, as a code and as advice for display.
-// Both are empty if no action is needed.
-func (row *MergedAttack) nextAction(v StatusWithReason, mitigation, target string) (action, advice string) {
+// nextAction returns the action that an operator should take, as a code, a text and a command.
+// All are empty if no action is needed.
+func (row *MergedAttack) nextAction(v StatusWithReason, mitigation, target string) (action, text, command string) {
 	e := row.Effect
-	checkLine := "Check the customer's port, or call them. Probes or port counters would show the line's state: " +
-		"tidegate customer traffic " + string(row.Customer)
+	const checkLine = "Check the customer's port, or call them. Probes or port counters would show the line's state:"
 	needsNothing := v.Status != NeedsYou && v.Reason != CostlyCode && v.Reason != UnreachedCode
 	switch {
 	case v.Reason == CutOffCode:
-		return "review_rule", "Withdraw the rule as soon as the target may be reached again: tidegate mitigation show " + mitigation
+		return pb.NextReviewRule, "Withdraw the rule as soon as the target may be reached again:", "tidegate mitigation show " + mitigation
 	case v.Status == Checking && row.Prepared != nil && v.Reason != RecoveringCode:
-		return "start_rule", "If this is an attack, start the prepared rule: tidegate attack show " + target
+		return pb.NextStartRule, "If this is an attack, start the prepared rule:", "tidegate attack show " + target
 	case v.Reason == UnprovenCode:
-		return "check_line", checkLine
+		return pb.NextCheckLine, checkLine, "tidegate customer traffic " + string(row.Customer)
 	case needsNothing:
-		return "", ""
+		return "", "", ""
 	case row.State == Awaiting, v.Reason == ApprovalCode:
-		return "approve", "Approve or reject it: tidegate approval show " + mitigation
+		return pb.NextApprove, "Approve or reject it:", "tidegate approval show " + mitigation
 	case row.targetsProtectedAddress():
-		return "filter_on_routers", "Filter it on the routers: tidegate mitigation suggest --all-links " + target
+		return pb.NextFilterOnRouters, "Filter it on the routers:", "tidegate mitigation suggest --all-links " + target
 	case row.Why.Code == TransitFullCode:
-		return CallProvider, ProviderRequestAdvice(row.FullCircuit)
+		return CallProvider, providerRequestText, providerRequestCommand(row.FullCircuit)
 	case v.Status == NeedsYou && e.Harms && row.HarmedByLimit:
-		return "review_rule", "Divert the traffic to a scrubber, ask the provider to filter it, or narrow or withdraw the limit: " +
+		return pb.NextReviewRule, "Divert the traffic to a scrubber, ask the provider to filter it, or narrow or withdraw the limit:",
 			"tidegate mitigation show " + mitigation
 	case row.ruleDropsLegitimateTraffic(v) && mitigation != "":
-		return "review_rule", "If the customer needs the dropped traffic, narrow or withdraw the rule: tidegate mitigation show " + mitigation
+		return pb.NextReviewRule, "If the customer needs the dropped traffic, narrow or withdraw the rule:", "tidegate mitigation show " + mitigation
 	case row.Outrun:
-		return "suggest_rule", OutrunAdvice + target
+		return pb.NextSuggestRule, outrunText, OutrunCommand + target
 	case row.Prepared != nil:
-		return "start_rule", "Start the prepared rule: tidegate attack show " + target
+		return pb.NextStartRule, "Start the prepared rule:", "tidegate attack show " + target
 	case row.Acts && row.routersMayNotEnforceRules():
-		return "check_routers", "Check that the routers have the rule and enforce it: tidegate mitigation show " + mitigation
+		return pb.NextCheckRouters, "Check that the routers have the rule and enforce it:", "tidegate mitigation show " + mitigation
 	case row.TargetsUnassignedSpace():
-		return "filter_on_routers", UnassignedAdvice
+		return pb.NextFilterOnRouters, unassignedRemedy, unassignedCommand
 	case v.Reason == UnverifiedCode || target == "":
-		return "check_line", checkLine
+		return pb.NextCheckLine, checkLine, "tidegate customer traffic " + string(row.Customer)
 	default:
-		return "suggest_rule", "Derive a rule for the traffic that gets through: tidegate mitigation suggest " + target
+		return pb.NextSuggestRule, "Derive a rule for the traffic that gets through:", "tidegate mitigation suggest " + target
 	}
 }
 

@@ -19,9 +19,9 @@ import (
 // These are the values of Assessment.action that refer to a transit circuit.
 const (
 	// CallProvider advises sending the provider a request for filters.
-	CallProvider = "call_provider"
+	CallProvider = pb.NextCallProvider
 	// CheckCircuit advises looking at a circuit that no filter is known to relieve.
-	CheckCircuit = "check_circuit"
+	CheckCircuit = pb.NextCheckCircuit
 )
 
 // maxNamedFloods is the number of floods that the assessment of a circuit describes. It must fit
@@ -31,7 +31,16 @@ const maxNamedFloods = 3
 // ProviderRequestAdvice returns the advice to send the provider of a full circuit the request for filters.
 // It ends with the command, so that scripts can extract it.
 func ProviderRequestAdvice(upstream string) string {
-	return "Only the provider can relieve the circuit. Send it the output of: tidegate upstream request " + upstream
+	return providerRequestText + " " + providerRequestCommand(upstream)
+}
+
+const providerRequestText = "Only the provider can relieve the circuit. Send it the output of:"
+
+func providerRequestCommand(upstream string) string { return "tidegate upstream request " + upstream }
+
+// adviseProviderRequest sets the next action of an assessment to the request for a provider.
+func adviseProviderRequest(out *pb.Assessment, upstream string) {
+	advise(out, CallProvider, providerRequestText, providerRequestCommand(upstream))
 }
 
 // assessCircuit returns the status and the assessment of the ongoing incident of a circuit. The
@@ -64,12 +73,10 @@ func assessCircuit(s *policy.State, in *pb.Incident, filled bool, now time.Time)
 			out.Reason = string(UnverifiedCode)
 		}
 		out.Sentence = "The circuit may still be full, because its load is unknown. " + lastFullText
-		out.Action = CheckCircuit
-		out.Advice = "Find out why the load is not measured: tidegate upstream list"
+		advise(out, CheckCircuit, "Find out why the load is not measured:", "tidegate upstream list")
 		// A new leader needs a few seconds to learn the load and to analyse the flow samples.
 		if now.Sub(c.GetFloodedAt().AsTime()) < circuitAfterEffect {
-			out.Action = CallProvider
-			out.Advice = ProviderRequestAdvice(in.GetUpstream())
+			adviseProviderRequest(out, in.GetUpstream())
 		}
 	case providerHasRulesOrBlackholes(c) && !paged:
 		status = Protected
@@ -81,8 +88,7 @@ func assessCircuit(s *policy.State, in *pb.Incident, filled bool, now time.Time)
 		out.Sentence = "The circuit is not full, but may fill again. " + lastFullText
 		if paged && isFilledByFloods(c.GetFloods(), c.GetCapacityBitsPerSecond()) {
 			out.Sentence = "The circuit is not full on average, but recent samples show " + describeFloods(c.GetFloods()) + ". " + lastFullText
-			out.Action = CallProvider
-			out.Advice = ProviderRequestAdvice(in.GetUpstream())
+			adviseProviderRequest(out, in.GetUpstream())
 		}
 	}
 	return status, out
@@ -91,8 +97,7 @@ func assessCircuit(s *policy.State, in *pb.Incident, filled bool, now time.Time)
 // explainFullCircuit sets the explanation and the next action in a full circuit's assessment.
 func explainFullCircuit(s *policy.State, in *pb.Incident, out *pb.Assessment) {
 	c := in.GetCircuit()
-	out.Action = CallProvider
-	out.Advice = ProviderRequestAdvice(in.GetUpstream())
+	adviseProviderRequest(out, in.GetUpstream())
 	switch {
 	case isFilledByFloods(c.GetFloods(), c.GetCapacityBitsPerSecond()):
 		out.Sentence = "The circuit is filled by " + describeFloods(c.GetFloods()) + "."
@@ -100,8 +105,7 @@ func explainFullCircuit(s *policy.State, in *pb.Incident, out *pb.Assessment) {
 		out.Sentence = "It is unknown what fills the circuit: " + c.GetFloodsUnknown() + "."
 	default:
 		out.Sentence = "Ordinary traffic fills the circuit: the flow samples show no flood that explains the load."
-		out.Action = CheckCircuit
-		out.Advice = "No filter would help. Move traffic to another circuit, or add capacity. Follow the load with: tidegate upstream list"
+		advise(out, CheckCircuit, "No filter would help. Move traffic to another circuit, or add capacity. Follow the load with:", "tidegate upstream list")
 		return
 	}
 	for range s.Awaiting() {
@@ -269,8 +273,7 @@ func (row *MergedAttack) adviseForFullCircuit(v StatusWithReason, out *pb.Assess
 	if row.FullCircuit == "" || stays || (v.Status != NeedsYou && v.Status != Checking) {
 		return
 	}
-	out.Action = CallProvider
-	out.Advice = ProviderRequestAdvice(row.FullCircuit)
+	adviseProviderRequest(out, row.FullCircuit)
 	if v.Reason != TransitFullCode {
 		out.Sentence += " The transit circuit from " + row.FullCircuit + " is full."
 	}

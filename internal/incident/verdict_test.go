@@ -2,7 +2,6 @@ package incident
 
 import (
 	"net/netip"
-	"strings"
 	"testing"
 	"time"
 
@@ -106,9 +105,9 @@ func TestAttackStatusAndReasonAreDerivedFromEvidence(t *testing.T) {
 // gets through can be pasted: "mitigation suggest" has no flag for its targets.
 func TestSuggestedCommandPassesTargetAsPositionalArgument(t *testing.T) {
 	row := MergedAttack{Listed: Listed{&SignalRecord{Customer: "a"}, Status{State: Open, Acts: true, Effect: UnknownEffect("none")}}}
-	_, got := row.nextAction(StatusWithReason{NeedsYou, GetsThroughCode}, "M1", "192.0.2.1/32")
-	if want := ": tidegate mitigation suggest 192.0.2.1/32"; !strings.HasSuffix(got, want) {
-		t.Errorf("advice = %q, want it to end with %q", got, want)
+	_, _, got := row.nextAction(StatusWithReason{NeedsYou, GetsThroughCode}, "M1", "192.0.2.1/32")
+	if want := "tidegate mitigation suggest 192.0.2.1/32"; got != want {
+		t.Errorf("command = %q, want %q", got, want)
 	}
 }
 

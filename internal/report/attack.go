@@ -1,12 +1,9 @@
 package report
 
 import (
-	"net/netip"
-	"slices"
 	"time"
 
 	"github.com/tidegate/tidegate/internal/display"
-	"github.com/tidegate/tidegate/internal/incident"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -66,30 +63,6 @@ func attackOf(s *pb.AttackSummary) *Attack {
 	return out
 }
 
-// attackForCustomer converts an attack summary for a customer's version of a report. Unlike
-// attackOf, it omits the detector's explanation and the breakdowns by router and interface. It
-// returns nil if the attack also targeted addresses that are not the customer's.
-func attackForCustomer(c Customer, s *pb.AttackSummary) *Attack {
-	for _, target := range s.GetAttack().GetTargets() {
-		if !c.owns(target) {
-			return nil
-		}
-	}
-	out := attackOf(s)
-	if out == nil || c.mayIncludeForeignTraffic(s.GetAttack()) {
-		return nil
-	}
-	all := out.Composition
-	out.Explanation = ""
-	out.Composition = nil
-	for _, p := range all {
-		if p.Dimension != "router" && p.Dimension != "interface" {
-			out.Composition = append(out.Composition, p)
-		}
-	}
-	return out
-}
-
 // ConfidenceText returns the detector's confidence as display text.
 func (a *Attack) ConfidenceText() string { return display.Confidence(a.Confidence) }
 
@@ -113,13 +86,3 @@ func (s Service) With() string { return display.DeliveredShare(s.WithRules, s.Co
 // Without returns the share of the service's traffic that would have arrived without the rules, as
 // display text.
 func (s Service) Without() string { return display.DeliveredShare(s.WithoutRules, s.WithoutRules < 1) }
-
-// mayIncludeForeignTraffic reports whether the flow samples of an attack may include traffic to other
-// customers inside its targets. Only attacks that older versions recorded have such samples.
-func (c Customer) mayIncludeForeignTraffic(a *pb.Attack) bool {
-	sampled := incident.ParsePrefixes(a.GetTargets())
-	if int(a.GetTargetCount()) > len(sampled) {
-		sampled = c.Official
-	}
-	return len(a.GetAttackIds()) == 0 && slices.ContainsFunc(c.Foreign, func(p netip.Prefix) bool { return slices.ContainsFunc(sampled, p.Overlaps) })
-}

@@ -2,6 +2,7 @@ package report
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"time"
@@ -10,7 +11,8 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// maxShownBehind limits the customers that HTML and Markdown list for one circuit.
+// maxShownBehind limits the customers without an incident that a report on a period lists for
+// one circuit. The report on the circuit's own incident lists them all.
 const maxShownBehind = 10
 
 // Circuit is the incident of a full transit circuit.
@@ -25,12 +27,15 @@ type Circuit struct {
 	Capacity *float64   `json:"capacity_bits_per_second"` // nil if unknown
 	// FullMinutes is how long the circuit was full within the report's period.
 	FullMinutes float64 `json:"full_minutes"`
-	// Customers lists those with an incident that the circuit explains, the longest offline first.
+	// Customers lists the customers behind the circuit, the longest offline first. A report on a
+	// period omits some of those without an incident, and More is their number.
 	Customers []CustomerBehind `json:"customers"`
+	More      int              `json:"more_customers"`
 }
 
-// CustomerBehind is a customer that a full circuit has affected. Its minutes are those that lie both
-// in the circuit's incident and in the report's period.
+// CustomerBehind is a customer behind a full circuit. Its minutes are those that lie both in the
+// circuit's incident and in the report's period. Nothing is measured for a customer without an
+// incident, so all the time for which the circuit was full counts as unknown.
 type CustomerBehind struct {
 	ID             string   `json:"id"`
 	Name           string   `json:"name"`
@@ -52,6 +57,7 @@ func circuitOf(in *pb.Incident, others []*pb.Incident, p incident.Period, now ti
 	if out.Ended != nil && (p.Until.IsZero() || out.Ended.Before(p.Until)) {
 		during.Until = *out.Ended
 	}
+	length := max(cmp.Or(during.Until, now).Sub(during.From), 0).Minutes()
 	places := map[string]int{}
 	for _, other := range others {
 		isCustomers := other.GetCustomer() != "" && other.GetCustomer() != incident.UnassignedID
@@ -66,8 +72,9 @@ func circuitOf(in *pb.Incident, others []*pb.Incident, p incident.Period, now ti
 		c := &out.Customers[places[other.GetCustomer()]]
 		harmed, unknown := incident.HarmWithin(other, during, now)
 		c.Incidents = append(c.Incidents, other.GetId())
-		c.OfflineMinutes += harmed.Minutes()
-		c.UnknownMinutes += unknown.Minutes()
+		// The incidents of a customer's hosts and of its link may overlap.
+		c.OfflineMinutes = min(c.OfflineMinutes+harmed.Minutes(), length)
+		c.UnknownMinutes = min(c.UnknownMinutes+unknown.Minutes(), length-c.OfflineMinutes)
 	}
 	slices.SortFunc(out.Customers, func(a, b CustomerBehind) int {
 		return cmp.Or(cmp.Compare(b.OfflineMinutes, a.OfflineMinutes), cmp.Compare(b.UnknownMinutes, a.UnknownMinutes), cmp.Compare(a.ID, b.ID))
@@ -75,14 +82,38 @@ func circuitOf(in *pb.Incident, others []*pb.Incident, p incident.Period, now ti
 	return out
 }
 
+// addOtherCustomers adds the customers without an incident to the circuits of r. Any customer's
+// traffic may arrive through any transit circuit, and a full one drops a part of all of it.
+func (api API) addOtherCustomers(ctx context.Context, r *Report) error {
+	if len(r.Circuits) == 0 {
+		return nil
+	}
+	return api.forEachCustomer(ctx, func(doc *pb.Customer) {
+		for i := range r.Circuits {
+			c := &r.Circuits[i]
+			switch {
+			case slices.ContainsFunc(c.Customers, func(listed CustomerBehind) bool { return listed.ID == doc.GetId() }):
+			case r.Subject == nil && len(c.Customers) >= maxShownBehind:
+				c.More++
+			default:
+				c.Customers = append(c.Customers, CustomerBehind{
+					ID: doc.GetId(), Name: cmp.Or(doc.GetName(), doc.GetId()), Incidents: []string{}, UnknownMinutes: c.FullMinutes,
+				})
+			}
+		}
+	})
+}
+
+// OfflineText returns OfflineMinutes as display text.
+func (c CustomerBehind) OfflineText() string {
+	if len(c.Incidents) == 0 {
+		return "not measured"
+	}
+	return fmt.Sprintf("%.1f", c.OfflineMinutes)
+}
+
 // Name returns the circuit's display name.
 func (c Circuit) Name() string { return "transit circuit " + c.Upstream }
 
 // FullText returns the time for which the circuit was full, as display text.
 func (c Circuit) FullText() string { return fmt.Sprintf("full for %.1f min", c.FullMinutes) }
-
-// Shown returns the customers that fit on the page.
-func (c Circuit) Shown() []CustomerBehind { return c.Customers[:min(len(c.Customers), maxShownBehind)] }
-
-// More returns the number of customers that Shown omits.
-func (c Circuit) More() int { return len(c.Customers) - len(c.Shown()) }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -72,11 +73,11 @@ func TestReportBeginsWithFullCircuits(t *testing.T) {
 func TestReportOnOneIncident(t *testing.T) {
 	all := fullCircuit()
 	for first, parts := range [][]string{
-		{"transit-b: full for 5.0 min", "School B", "the circuit has filled"},
+		{"transit-b: full for 5.0 min", "School B", "circuit has filled"},
 		{"School B: no rule", "9.0 min", "transit-b"},
 	} {
 		q := Query{IDs: []string{all[first].GetId()}}
-		r, err := Collect(t.Context(), API{Cluster: &fakeNode{}, Incidents: fakeIncidentClient{all: all[first:]}}, q, november(40, 0).AsTime())
+		r, err := Collect(t.Context(), API{Cluster: &fakeNode{}, Inventory: &fakeNode{}, Incidents: fakeIncidentClient{all: all[first:]}}, q, november(40, 0).AsTime())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -102,5 +103,23 @@ func TestPeriodCountsOnlyItsOwnHarm(t *testing.T) {
 			t.Errorf("day %d: overview = %+v, want %g minutes of harm, and no incident in the future", day, r.Overview, want)
 		}
 		checkInOrder(t, r, HTML, "Minutes of harm")
+	}
+}
+
+// TestCircuitListsEveryCustomer has 25 customers without an incident, and one with two incidents at
+// the same time.
+func TestCircuitListsEveryCustomer(t *testing.T) {
+	all := fullCircuit()[:2]
+	all = append(all, proto.CloneOf(all[1]))
+	api := API{Cluster: &fakeNode{}, Inventory: &fakeNode{mitigations: 25}, Incidents: fakeIncidentClient{all: all}}
+	for listed, q := range map[int]Query{26: {IDs: []string{all[0].GetId()}}, maxShownBehind: {OverviewOnly: true}} {
+		r, err := Collect(t.Context(), api, q, november(40, 0).AsTime())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if c := r.Circuits[0]; len(c.Customers) != listed || c.More != 26-listed {
+			t.Errorf("query %+v lists %d customers and omits %d, want %d of 26", q, len(c.Customers), c.More, listed)
+		}
+		checkInOrder(t, r, Markdown, "| School B | 5.0 | 0.0 |", "| Institute c25 | not measured | 5.0 |")
 	}
 }

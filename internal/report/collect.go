@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -258,7 +257,7 @@ func (api API) addAttack(ctx context.Context, s *Source) error {
 // while the routers have the rules.
 func (api API) addTrafficAndCounters(ctx context.Context, s *Source) error {
 	m := s.Mitigation
-	if p := m.GetPhase(); p == "active" || p == "ending" {
+	if p := m.GetPhase(); p == pb.PhaseActive || p == pb.PhaseEnding {
 		r, err := api.Mitigations.Get(ctx, &pb.GetRequest{Id: m.GetId(), WithEvidence: true})
 		if err != nil {
 			return err
@@ -293,7 +292,7 @@ func (api API) fetchMitigations(ctx context.Context, q Query) ([]*pb.Mitigation,
 			return nil, err
 		}
 		for _, m := range r.GetMitigations() {
-			endedEarlier := m.GetPhase() == "over" && m.GetEndedAt().AsTime().Before(q.Since)
+			endedEarlier := m.GetPhase() == pb.PhaseOver && m.GetEndedAt().AsTime().Before(q.Since)
 			if !endedEarlier && !q.hasEndedAt(m.GetCreated().AsTime()) {
 				out = append(out, m)
 			}
@@ -347,11 +346,10 @@ func (api API) fetchCustomers(ctx context.Context, customerID string, mitigation
 		out[m.GetCustomer()] = Customer{ID: m.GetCustomer(), Name: m.GetCustomer()}
 	}
 	if len(out) > maxDetailed { // Listing all customers is faster than this many single requests.
-		return out, api.forEachCustomer(ctx, func(doc *pb.Customer) (err error) {
+		return out, api.forEachCustomer(ctx, func(doc *pb.Customer) {
 			if _, asked := out[doc.GetId()]; asked {
-				out[doc.GetId()], err = parseCustomer(doc)
+				out[doc.GetId()] = customerOf(doc)
 			}
-			return err
 		})
 	}
 	for id := range out {
@@ -362,67 +360,24 @@ func (api API) fetchCustomers(ctx context.Context, customerID string, mitigation
 		if err != nil {
 			return nil, err
 		}
-		if out[id], err = parseCustomer(r.GetDocument().GetCustomer()); err != nil {
-			return nil, err
-		}
+		out[id] = customerOf(r.GetDocument().GetCustomer())
 	}
 	return out, nil
 }
 
-// forEachCustomer calls f for each customer that the caller may see, and stops at the first error.
-func (api API) forEachCustomer(ctx context.Context, f func(*pb.Customer) error) error {
+// forEachCustomer calls f for each customer that the caller may see.
+func (api API) forEachCustomer(ctx context.Context, f func(*pb.Customer)) error {
 	for req := (&pb.ListDocumentsRequest{Kind: "Customer", PageSize: listPageSize}); ; {
 		r, err := api.Inventory.ListDocuments(ctx, req)
 		if err != nil {
 			return err
 		}
 		for _, d := range r.GetDocuments() {
-			if err := f(d.GetCustomer()); err != nil {
-				return err
-			}
+			f(d.GetCustomer())
 		}
 		req.PageToken = r.GetNextPageToken()
 		if req.GetPageToken() == "" {
 			return nil
 		}
 	}
-}
-
-// withForeignPrefixes returns c with its field Foreign set. A customer's own credentials show no other
-// customers, but then the API omits their data itself.
-func (api API) withForeignPrefixes(ctx context.Context, c Customer) (Customer, error) {
-	if len(c.Official) == 0 {
-		return c, nil
-	}
-	err := api.forEachCustomer(ctx, func(doc *pb.Customer) error {
-		if doc.GetId() == c.ID {
-			return nil
-		}
-		other, err := parseCustomer(doc)
-		for _, p := range other.Official {
-			// If two customers have the same prefix, it belongs to the nested one.
-			if liesInAny(p, c.Official) && (doc.GetWithin() == c.ID || !slices.Contains(c.Official, p)) {
-				c.Foreign = append(c.Foreign, p)
-			}
-		}
-		for _, l := range doc.GetLinks() {
-			if p, err := netip.ParsePrefix(l.GetPrefix()); err == nil && liesInAny(p, c.Official) {
-				c.Foreign = append(c.Foreign, p)
-			}
-		}
-		return err
-	})
-	return c, err
-}
-
-func parseCustomer(doc *pb.Customer) (Customer, error) {
-	out := Customer{ID: doc.GetId(), Name: cmp.Or(doc.GetName(), doc.GetId())}
-	for _, text := range doc.GetOfficial() {
-		p, err := netip.ParsePrefix(text)
-		if err != nil {
-			return out, fmt.Errorf("cannot read the official prefixes of %s: %w", out.ID, err)
-		}
-		out.Official = append(out.Official, p)
-	}
-	return out, nil
 }

@@ -162,7 +162,10 @@ func (in Incident) Harm() string {
 // addIncidents adds the incidents of the period and their overview to r, together with the harm of
 // the previous period for comparison. c is the customer if q selects a customer's version.
 func (api API) addIncidents(ctx context.Context, r *Report, q Query, c Customer) error {
-	if err := api.addOverview(ctx, r, q, c); err != nil || r.Overview == nil || q.Since.IsZero() {
+	if err := api.addOverview(ctx, r, q, c); err != nil {
+		return err
+	}
+	if err := api.addOtherCustomers(ctx, r); err != nil || q.Since.IsZero() {
 		return err
 	}
 	earlier := q
@@ -212,7 +215,10 @@ func (api API) addOverview(ctx context.Context, r *Report, q Query, c Customer) 
 			r.Circuits = append(r.Circuits, circuitOf(in, all, period, r.Made))
 			continue
 		}
-		one := rowFor(in, q, c)
+		if q.Customer != "" {
+			in = c.view().FilterIncident(in)
+		}
+		one := rowFor(in)
 		if one.HarmMinutes != nil {
 			harmed, unknown := incident.HarmWithin(in, period, r.Made)
 			one.HarmMinutes = new(harmed.Minutes())
@@ -227,16 +233,12 @@ func (api API) addOverview(ctx context.Context, r *Report, q Query, c Customer) 
 	return nil
 }
 
-// rowFor returns the row of an incident. c is the customer if q selects a customer's version.
-func rowFor(in *pb.Incident, q Query, c Customer) Incident {
+// rowFor returns the row of an incident.
+func rowFor(in *pb.Incident) Incident {
 	out := incidentOf(in)
+	out.Circuit = in.GetUpstream()
 	if in.GetLink() != "" {
 		out.Targets = []string{in.GetLink()}
-	} else if q.Customer != "" {
-		out.Targets = slices.DeleteFunc(out.Targets, func(target string) bool { return !c.owns(target) })
-	}
-	if q.Customer == "" {
-		out.Circuit = in.GetUpstream()
 	}
 	return out
 }

@@ -22,7 +22,7 @@ func sampleCustomerReport() *Report {
 		Customer: "=HYPERLINK(\"x\"),\nA",
 		Mitigation: &pb.Mitigation{
 			Id: "M1", Customer: "uni-a", Policy: "reflected", Vector: "dns_amplification", Phase: "active", Created: timestamppb.New(at),
-			Pieces: []string{"203.0.113.0/25"}, Action: &pb.Action{Rate: "800Mbps"},
+			Pieces: []string{"203.0.113.0/25"}, Action: &pb.Action{Rate: "800Mbps"}, Matches: []string{"proto udp sport 53"},
 			Rules: []string{"dst 203.0.113.0/25 proto udp sport 53 => rate 403.1496Mbps", "dst 203.0.113.128/26 proto udp sport 53 => rate 396.8504Mbps"},
 		},
 		Traffic: &pb.GetTrafficResponse{Effect: &pb.Effect{MatchedShare: new(0.995)}, Summary: &pb.TrafficSummary{
@@ -33,6 +33,7 @@ func sampleCustomerReport() *Report {
 		Mitigation: &pb.Mitigation{
 			Id: "M2", Customer: "uni-a", By: "customer/uni-a", Phase: "active", Created: timestamppb.New(at), Expires: timestamppb.New(at.AddDate(1, 0, 0)),
 			Pieces: []string{"203.0.113.9/32"}, Action: &pb.Action{Discard: true}, Rules: []string{"dst 203.0.113.9/32 => discard"},
+			Offline: []string{"203.0.113.9/32"}, OnRequest: true,
 			History: []*pb.Event{{At: timestamppb.New(at), What: "started"}},
 		},
 	}})

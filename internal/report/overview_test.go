@@ -45,7 +45,7 @@ func november(day, second int) *timestamppb.Timestamp {
 func overviewFor(t *testing.T, all ...*pb.Incident) *Report {
 	t.Helper()
 	q := Query{Since: november(1, 0).AsTime(), Until: november(31, 0).AsTime(), OverviewOnly: true}
-	r, err := Collect(t.Context(), API{Cluster: &fakeNode{}, Incidents: fakeIncidentClient{all: all}}, q, november(40, 0).AsTime())
+	r, err := Collect(t.Context(), API{Cluster: &fakeNode{}, Inventory: &fakeNode{}, Incidents: fakeIncidentClient{all: all}}, q, november(40, 0).AsTime())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,11 +13,11 @@ package report
 import (
 	"cmp"
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/internal/report/plot"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -184,25 +184,12 @@ type Source struct {
 	Attack     *pb.AttackSummary // nil if no attack is recorded
 }
 
-// Customer identifies the customer for whom a report is built.
-type Customer struct {
-	ID, Name string
-	// Official holds the customer's official prefixes. Targets outside them are omitted from the
-	// report.
-	Official []netip.Prefix
-	// Foreign holds the prefixes and links of other customers that lie inside Official. Targets in
-	// them are omitted too.
-	Foreign []netip.Prefix
-}
-
 // New builds the operator's version of a report.
 func New(cluster string, made time.Time, sources []Source) *Report {
 	r := &Report{Made: made.UTC(), Cluster: cluster, Mitigations: []Mitigation{}}
 	for _, s := range sources {
 		m := s.Mitigation
 		out := baseMitigation(s)
-		out.Attack = attackOf(s.Attack)
-		out.ID = m.GetId()
 		out.Rules = m.GetRules()
 		out.ApprovedBy = m.GetApprovedBy()
 		out.Notes = m.GetNotes()
@@ -229,24 +216,22 @@ func New(cluster string, made time.Time, sources []Source) *Report {
 	return r
 }
 
-// ForCustomer builds a customer's version of a report from the sources that belong to c. It omits
-// text that detectors, policies and people wrote, which may name other parties, and addresses that
-// are not the customer's.
+// ForCustomer builds a customer's version of a report from the sources that belong to c. Package
+// scope decides what it may contain.
 func ForCustomer(cluster string, c Customer, made time.Time, sources []Source) *Report {
 	r := &Report{Made: made.UTC(), Cluster: cluster, Customer: cmp.Or(c.Name, c.ID), Mitigations: []Mitigation{}}
 	for _, s := range sources {
-		m := s.Mitigation
-		if m.GetCustomer() != c.ID {
+		m := c.view().FilterMitigation(s.Mitigation)
+		if m == nil {
 			continue
 		}
+		s.Mitigation = m
+		s.Attack = c.view().FilterSummary(s.Attack)
 		out := baseMitigation(s)
-		out.Attack = attackForCustomer(c, s.Attack)
-		out.ID = m.GetId()
 		out.End = customerEndText(m.GetEnd())
 		if out.FalseAlarm {
 			out.End = "it was a false alarm: the traffic was legitimate"
 		}
-		out.Targets = slices.DeleteFunc(slices.Clone(out.Targets), func(t string) bool { return !c.owns(t) })
 		for _, e := range m.GetExempt() {
 			if e.GetKind() == "link" && e.GetName() == c.ID {
 				out.Exempt = append(out.Exempt, e.GetPrefix()+" (your link)")
@@ -254,9 +239,6 @@ func ForCustomer(cluster string, c Customer, made time.Time, sources []Source) *
 		}
 		if len(out.Effect) > 0 {
 			out.Effect = []Effect{sumEffects(out.Effect)}
-		}
-		if len(out.Targets) == 0 { // The reported targets are wider than the customer's prefixes.
-			out.Targets = m.GetPieces()
 		}
 		if wasStarted(m) {
 			out.Timeline = customerTimeline(m.GetHistory(), out.Manual)
@@ -289,21 +271,10 @@ func customerTimeline(history []*pb.Event, manual bool) []Event {
 	return out
 }
 
-// owns reports whether target lies entirely within one of the customer's official prefixes, and not
-// within the part of another customer.
-func (c Customer) owns(target string) bool {
-	t, err := netip.ParsePrefix(target)
-	return err == nil && liesInAny(t, c.Official) && !liesInAny(t, c.Foreign)
-}
-
-func liesInAny(p netip.Prefix, all []netip.Prefix) bool {
-	return slices.ContainsFunc(all, func(outer netip.Prefix) bool { return outer.Bits() <= p.Bits() && outer.Contains(p.Addr()) })
-}
-
 // wasStarted reports whether a mitigation has taken effect. It returns false if its start awaits
 // approval, or was not approved.
 func wasStarted(m *pb.Mitigation) bool {
-	return m.GetPhase() != "pending" && m.GetEnd() != "not-approved" && m.GetEnd() != "rejected"
+	return m.GetPhase() != pb.PhasePending && m.GetEnd() != "not-approved" && m.GetEnd() != "rejected"
 }
 
 // baseMitigation returns the fields of a report entry that the operator's and the customer's
@@ -311,21 +282,21 @@ func wasStarted(m *pb.Mitigation) bool {
 func baseMitigation(s Source) Mitigation {
 	m := s.Mitigation
 	out := Mitigation{
-		Customer: cmp.Or(s.Customer, m.GetCustomer()), Vector: strings.ReplaceAll(m.GetVector(), "_", " "), Targets: m.GetTargets(), Done: actionText(m),
+		Customer: cmp.Or(s.Customer, m.GetCustomer()), Vector: strings.ReplaceAll(m.GetVector(), "_", " "), Targets: m.GetTargets(), Done: display.CurrentAction(m),
 		Began: m.GetCreated().AsTime(), Effect: effectsByRouter(s.Evidence), Traffic: trafficOf(s), Timeline: []Event{}, started: wasStarted(m),
+		ID: m.GetId(), Attack: attackOf(s.Attack), Manual: m.GetOnRequest(), Matches: m.GetMatches(), FalseAlarm: m.GetFalseAlarm(),
 	}
 	out.Outcome = outcomeOf(s, out.Traffic)
-	withoutAttack := m.GetPolicy() == "" && m.GetVector() == "" && len(m.GetCauses()) == 0
-	out.Manual = strings.HasPrefix(m.GetBy(), "customer/") || withoutAttack
-	out.Matches, _ = distinctMatches(m.GetRules())
-	out.FalseAlarm = m.GetFalseAlarm()
-	out.CutOff = out.started && DiscardsAllTraffic(m)
+	if len(out.Matches) > maxMatches {
+		out.Matches = append(slices.Clone(out.Matches[:maxMatches-1]), "…")
+	}
+	out.CutOff = out.started && len(m.GetOffline()) > 0
 	if !out.started {
 		out.Done = "nothing"
-	} else if m.GetPhase() != "over" && m.GetPolicy() == "" && m.GetExpires() != nil {
+	} else if m.GetPhase() != pb.PhaseOver && m.GetPolicy() == "" && m.GetExpires() != nil {
 		out.Expires = new(m.GetExpires().AsTime())
 	}
-	if m.GetPhase() == "over" {
+	if m.GetPhase() == pb.PhaseOver {
 		at := m.GetEndedAt().AsTime()
 		out.Ended = &at
 	}
@@ -335,76 +306,8 @@ func baseMitigation(s Source) Mitigation {
 	return out
 }
 
-// DiscardsAllTraffic reports whether the action of a mitigation discards all traffic to its
-// targets.
-func DiscardsAllTraffic(m *pb.Mitigation) bool {
-	if m.GetAction().GetDiscard() {
-		_, all := distinctMatches(m.GetRules())
-		return all
-	}
-	return m.GetAction().GetRtbh() || blackholesUpstream(m.GetAction())
-}
-
-// blackholesUpstream reports whether an action asks a provider to discard all packets to the
-// targets, and not only a class of packets such as "transit-a/ntp".
-func blackholesUpstream(a *pb.Action) bool {
-	if a.GetUpstream() == "" || a.GetDivert() {
-		return false
-	}
-	isProvider := func(name string) bool { return !strings.Contains(name, "/") }
-	return slices.ContainsFunc(strings.Split(a.GetUpstream(), ","), isProvider)
-}
-
 // maxMatches is the maximum number of matches that are listed for a mitigation.
 const maxMatches = 10
-
-// distinctMatches returns the distinct matches of rules without their destinations, truncated to
-// maxMatches. If a rule matches all packets to its destination, it returns nil and true.
-func distinctMatches(rules []string) (out []string, all bool) {
-	for _, r := range rules {
-		match, _, _ := strings.Cut(r, " => ")
-		words := strings.SplitN(match, " ", 3) // A match has the form "dst PREFIX REST".
-		if len(words) < 3 {
-			return nil, true
-		}
-		if !slices.Contains(out, words[2]) {
-			out = append(out, words[2])
-		}
-	}
-	if len(out) > maxMatches {
-		out = append(out[:maxMatches-1], "…")
-	}
-	return out, false
-}
-
-// actionText describes the distinct actions of a mitigation's rules, or names the providers that
-// discard the traffic instead. For a rate limit it shows the mitigation's total, because each rule
-// has only a share of it.
-func actionText(m *pb.Mitigation) string {
-	if rate := m.GetAction().GetRate(); rate != "" {
-		return "rate " + rate
-	}
-	if m.GetAction().GetDivert() {
-		return "divert to the scrubbing centre " + m.GetAction().GetUpstream()
-	}
-	if by := m.GetAction().GetUpstream(); by != "" {
-		names, text := strings.Split(by, ","), "discard by "
-		if blackholesUpstream(m.GetAction()) {
-			text = "nothing reaches the targets: blackhole by "
-		}
-		return text + strings.Join(names, " and ")
-	}
-	if m.GetAction().GetScrubber() != "" && len(m.GetRules()) > 0 {
-		return "divert to a scrubber"
-	}
-	var out []string
-	for _, r := range m.GetRules() {
-		if _, action, ok := strings.Cut(r, "=> "); ok && !slices.Contains(out, action) {
-			out = append(out, action)
-		}
-	}
-	return cmp.Or(strings.Join(out, ", "), "nothing")
-}
 
 // effectsByRouter returns, for each router with known counters, the sum of the counters of all
 // rules.

@@ -92,15 +92,13 @@ func TestCustomerReportHidesInternalNames(t *testing.T) {
 // discard its traffic and, for a full blackhole, states that nothing reaches the targets.
 func TestCustomerReportNamesUpstreamProvider(t *testing.T) {
 	t.Parallel()
-	for upstream, want := range map[string]string{
-		"transit-a":               "nothing reaches the targets: blackhole by transit-a",
-		"transit-a,transit-b/ntp": "nothing reaches the targets: blackhole by transit-a and transit-b/ntp",
-		"transit-b/ntp":           "discard by transit-b/ntp",
-	} {
-		m := &pb.Mitigation{Customer: "uni-a", Phase: "active", Action: &pb.Action{Upstream: upstream}, Rules: []string{"dst 203.0.113.9/32 => upstream transit-a"}}
-		if got := ForCustomer("backbone", Customer{ID: "uni-a"}, time.Time{}, []Source{{Mitigation: m}}).Mitigations[0].Done; got != want {
-			t.Errorf("upstream %s: Done = %q, want %q", upstream, got, want)
-		}
+	m := &pb.Mitigation{
+		Customer: "uni-a", Phase: "active", Action: &pb.Action{Upstream: "transit-a,transit-b/ntp"},
+		Rules: []string{"dst 203.0.113.9/32 => upstream transit-a"}, Offline: []string{"203.0.113.9/32"},
+	}
+	r := ForCustomer("backbone", Customer{ID: "uni-a"}, time.Time{}, []Source{{Mitigation: m}})
+	for _, f := range []Format{HTML, Markdown} {
+		checkInOrder(t, r, f, "blackhole at transit-a, and discard at transit-b/ntp, so nothing reaches the targets")
 	}
 }
 
@@ -123,6 +121,7 @@ func TestUnapprovedMitigationIsNotReportedAsApplied(t *testing.T) {
 		}},
 	} {
 		row.m.Customer, row.m.Policy, row.m.Rules = "uni-a", "floods", []string{"dst 203.0.113.0/30 => discard"}
+		row.m.Action = &pb.Action{Discard: true}
 		got := ForCustomer("backbone", Customer{ID: "uni-a"}, at.AsTime(), []Source{{Mitigation: row.m}}).Mitigations[0]
 		var told []string
 		for _, e := range got.Timeline {

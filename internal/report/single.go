@@ -2,7 +2,6 @@ package report
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -63,36 +62,26 @@ func (api API) fetchMitigationsOf(ctx context.Context, in *pb.Incident, limit in
 // version.
 func (api API) addSubject(ctx context.Context, r *Report, got *pb.GetIncidentResponse, q Query, c Customer) error {
 	in := got.GetIncident()
-	r.Subject = &Subject{ID: in.GetId(), Timeline: []Event{}, Missing: got.GetMissing()}
-	isForeign := func(target string) bool { return in.GetLink() == "" && !c.owns(target) }
-	if q.Customer == "" || !slices.ContainsFunc(in.GetTargets(), isForeign) {
-		r.Subject.addDetails(in, q.Customer != "")
+	if q.Customer != "" {
+		in = c.view().FilterIncident(in)
+	}
+	r.Subject = &Subject{ID: in.GetId(), Traffic: trafficOf(Source{Traffic: in.GetTraffic()}), Timeline: []Event{}, Missing: got.GetMissing()}
+	for _, e := range in.GetTimeline() {
+		r.Subject.Timeline = append(r.Subject.Timeline, Event{At: e.GetAt().AsTime(), What: e.GetText(), Why: e.GetDetail()})
+	}
+	if mark := in.GetMark(); mark.GetNotAnAttack() && mark.GetBy() != "" {
+		r.Subject.Mark = "Marked as a false alarm by " + mark.GetBy() + ": " + mark.GetReason()
 	}
 	if !incident.IsCircuitIncident(in) {
-		r.Incidents = []Incident{rowFor(in, q, c)}
+		r.Incidents = []Incident{rowFor(in)}
 		return nil
 	}
 	others, _, err := api.listIncidents(ctx, &pb.ListIncidentsRequest{Since: in.GetBegan(), Until: in.GetEnded()})
+	if err != nil {
+		return err
+	}
 	r.Circuits = []Circuit{circuitOf(in, others, incident.Period{}, r.Made)}
-	return err
-}
-
-// addDetails sets the chart, the timeline and the mark. A customer's version omits what concerns only
-// the staff, and the texts that people and detectors wrote.
-func (s *Subject) addDetails(in *pb.Incident, forCustomer bool) {
-	s.Traffic = trafficOf(Source{Traffic: in.GetTraffic()})
-	for _, e := range in.GetTimeline() {
-		event := Event{At: e.GetAt().AsTime(), What: e.GetText()}
-		if !forCustomer {
-			event.Why = e.GetDetail()
-		} else if e.GetWhat() == "need" || e.GetWhat() == "relief" {
-			continue
-		}
-		s.Timeline = append(s.Timeline, event)
-	}
-	if mark := in.GetMark(); mark.GetNotAnAttack() && !forCustomer {
-		s.Mark = "Marked as a false alarm by " + mark.GetBy() + ": " + mark.GetReason()
-	}
+	return api.addOtherCustomers(ctx, r)
 }
 
 // TimeToMitigate returns SecondsToMitigate as display text.

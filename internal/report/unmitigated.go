@@ -63,12 +63,13 @@ func (api API) addUnmitigated(ctx context.Context, r *Report, q Query, c Custome
 	}
 	var out []Unmitigated
 	for _, s := range list.GetRecorded() {
+		if q.Customer != "" {
+			s = c.view().FilterSummary(s)
+		}
 		a := s.GetAttack()
 		one := unmitigatedOf(s)
 		if q.Customer != "" {
-			one.Targets = slices.DeleteFunc(one.Targets, func(target string) bool { return !c.owns(target) })
-			one.Why = ""
-			one.Rules = nil
+			one.Why = "" // It would mostly advise asking the operator.
 		}
 		toldElsewhere := len(a.GetMitigations()) > 0 || slices.ContainsFunc(r.LinkAttacks, one.matchesLinkAttack(a.GetLink())) || a.GetWhyCode() == string(reason.Excepted)
 		if toldElsewhere || len(one.Targets) == 0 || q.hasEndedAt(one.Began) {
@@ -79,10 +80,10 @@ func (api API) addUnmitigated(ctx context.Context, r *Report, q Query, c Custome
 			if err != nil {
 				return err
 			}
-			one.Attack = attackOf(whole)
 			if q.Customer != "" {
-				one.Attack = attackForCustomer(c, whole)
+				whole = c.view().FilterSummary(whole)
 			}
+			one.Attack = attackOf(whole)
 		}
 		out = append(out, one)
 	}

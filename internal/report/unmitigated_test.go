@@ -50,9 +50,9 @@ func TestUnmitigatedAttacksAreFilteredAndRedacted(t *testing.T) {
 		},
 	}
 	api := API{Traffic: fakeTrafficClient{all: []*pb.AttackSummary{
-		{Attack: &pb.Attack{Targets: []string{"203.0.113.1/32"}, Mitigations: []string{"M1"}}},
-		{Attack: &pb.Attack{Targets: []string{"203.0.113.2/32"}, Link: "203.0.113.2/31"}},
-		{Attack: &pb.Attack{Targets: []string{"203.0.113.3/32"}, WhyCode: "excepted"}},
+		{Attack: &pb.Attack{Customer: "uni", Targets: []string{"203.0.113.1/32"}, Mitigations: []string{"M1"}}},
+		{Attack: &pb.Attack{Customer: "uni", Targets: []string{"203.0.113.2/32"}, Link: "203.0.113.2/31"}},
+		{Attack: &pb.Attack{Customer: "uni", Targets: []string{"203.0.113.3/32"}, WhyCode: "excepted"}},
 		observed,
 	}}}
 	uni := Customer{ID: "uni", Official: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}}

@@ -35,6 +35,7 @@ func templateFuncs() map[string]any {
 		"took":   func(from time.Time, to *time.Time) string { return to.Sub(from).Round(time.Second).String() },
 		"bytes":  bytesText,
 		"list":   func(l []string) string { return strings.Join(l, ", ") },
+		"title":  display.Capitalize,
 		"md":     display.EscapeMarkdown,
 		"some":   func(l []string) string { return format.ListAtMost(l, maxNamedPerCell) },
 		"plot":   func(t *Traffic) template.HTML { return t.curve.Draw() },

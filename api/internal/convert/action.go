@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/tidegate/tidegate/internal/config/userinput"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/inventory"
+	"github.com/tidegate/tidegate/policy/record"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -224,8 +226,8 @@ func parseDSCP(s string) (uint8, bool) {
 	return uint8(n), true
 }
 
-// actionProto converts an action to its API form. It is the inverse of parseAction.
-func actionProto(a attack.Action) *pb.Action {
+// ActionProto converts an action to its API form. It is the inverse of parseAction.
+func ActionProto(a attack.Action) *pb.Action {
 	out := &pb.Action{Sample: a.Sample, Continue: a.Continue, Copy: a.Copy}
 	if a.Scrubber != "" {
 		out.Scrubber = a.Scrubber
@@ -262,15 +264,26 @@ func RuleText(a attack.Action, r *flowspec.Rule) string {
 	return r.String()
 }
 
-// ActionTexts returns the text of each action of the route with rule r. For a blackhole or upstream
-// route, it returns the text of the given action instead.
-func ActionTexts(a attack.Action, r *flowspec.Rule) []string {
+// SetRuleText sets the fields of out that describe the route with rule r. a is the action of a
+// blackhole or upstream route, which has no FlowSpec actions. owners are the route's mitigations.
+func SetRuleText(out *pb.Rule, a attack.Action, r *flowspec.Rule, owners []*record.Mitigation) {
+	out.Rule = RuleText(a, r)
+	out.Match = r.Match.String()
 	if a.RouteKind() != wanted.FlowSpec {
-		return []string{a.String()}
+		out.Actions = []string{a.String()}
+		out.Action = ActionProto(a)
+		return
 	}
-	var out []string
 	for _, a := range r.Actions {
-		out = append(out, a.String())
+		out.Actions = append(out.Actions, a.String())
 	}
-	return out
+	sameActions := func(own flowspec.Rule) bool { return slices.Equal(own.Actions, r.Actions) }
+	for _, m := range owners {
+		if m.Action.Limit() > 0 && slices.ContainsFunc(m.Rules, sameActions) {
+			if out.RateShare = RateShare(m, r); out.GetRateShare() != "" {
+				out.Action = ActionProto(m.Action)
+			}
+			return
+		}
+	}
 }

@@ -12,7 +12,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// TestActionRoundTrip checks that actionProto encodes each kind of action as expected, and that
+// TestActionRoundTrip checks that ActionProto encodes each kind of action as expected, and that
 // parseAction restores it.
 func TestActionRoundTrip(t *testing.T) {
 	v4, v6 := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::1")
@@ -37,10 +37,10 @@ func TestActionRoundTrip(t *testing.T) {
 		{`upstream:"transit-a"`, attack.AskUpstream("transit-a")},
 		{`upstream:"transit-a,transit-b/ntp"`, attack.AskUpstream("transit-b/ntp", "transit-a", "transit-a")},
 	} {
-		p := actionProto(row.action)
+		p := ActionProto(row.action)
 		// The protobuf text format varies its whitespace, so normalize it.
 		if got := strings.Join(strings.Fields(p.String()), " "); got != row.want {
-			t.Errorf("actionProto(%+v) = %s, want %s", row.action, got, row.want)
+			t.Errorf("ActionProto(%+v) = %s, want %s", row.action, got, row.want)
 		}
 		v := &Violations{}
 		if got := v.parseAction(p); got != row.action || len(v.List) > 0 {

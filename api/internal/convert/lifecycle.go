@@ -61,7 +61,7 @@ func parseDeescalation(s string) inventory.Relax {
 func stepsProto(in []inventory.Step) []*pb.Step {
 	var out []*pb.Step
 	for _, s := range in {
-		step := &pb.Step{Action: actionProto(s.Action), MinConfidence: s.MinConfidence, Mode: string(s.Mode)}
+		step := &pb.Step{Action: ActionProto(s.Action), MinConfidence: s.MinConfidence, Mode: string(s.Mode)}
 		if s.After != 0 {
 			step.After = DurationProto(s.After)
 		}

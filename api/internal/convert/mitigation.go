@@ -59,7 +59,7 @@ func StartRequest(v *Violations, in *pb.StartRequest) *decide.StartRequest {
 // PreparedProto returns the StartRequest with which an operator can start the rules that were
 // prepared for an attack.
 func PreparedProto(targets []netip.Prefix, match string, action attack.Action) *pb.StartRequest {
-	return &pb.StartRequest{Targets: PrefixText(targets), Match: match, Action: actionProto(action)}
+	return &pb.StartRequest{Targets: PrefixText(targets), Match: match, Action: ActionProto(action)}
 }
 
 // ChangeRequest converts a request to change a mitigation. Package policy later validates it
@@ -173,7 +173,7 @@ func MitigationProto(s *policy.State, m *record.Mitigation) *pb.Mitigation {
 		Source:      m.Source,
 		Replaces:    FormatID(m.Replaces),
 		Targets:     PrefixText(m.Targets),
-		Action:      actionProto(m.Action),
+		Action:      ActionProto(m.Action),
 		Rules:       make([]string, len(m.Rules)),
 		Pieces:      PrefixText(m.Cut.Pieces),
 		Unprotected: PrefixText(m.Cut.Unprotected),
@@ -197,6 +197,8 @@ func MitigationProto(s *policy.State, m *record.Mitigation) *pb.Mitigation {
 
 		ScrubberFallback: m.FallbackText(),
 	}
+	_, byCustomer := m.By.Scope()
+	out.OnRequest = byCustomer || m.Policy == "" && m.Vector == "" && len(m.Causes) == 0
 	for i, r := range m.Rules {
 		out.Rules[i] = RuleText(m.Action, &r)
 		if by := overridingMitigation(s, m, &r); by != 0 {
@@ -218,6 +220,7 @@ func MitigationProto(s *policy.State, m *record.Mitigation) *pb.Mitigation {
 	if acting != len(out.GetRouters()) {
 		out.RouterCount = uint32(acting)
 	}
+	setRuleFields(out, m)
 	setRateFields(out, m, acting)
 	setLifecycleFields(out, s, m)
 	setCollateralFields(out, m)
@@ -244,6 +247,53 @@ func overridingMitigation(s *policy.State, m *record.Mitigation, r *flowspec.Rul
 	return route.Owners[0]
 }
 
+// setRuleFields sets the fields that describe the rules of m in parts: Offline, Matches and
+// RateShares.
+func setRuleFields(out *pb.Mitigation, m *record.Mitigation) {
+	var distinct []flowspec.Match
+	matchesAll := false
+	for _, r := range m.Rules {
+		if share := RateShare(m, &r); share != "" {
+			out.RateShares = append(out.RateShares, &pb.RateShare{Match: r.Match.String(), Rate: share})
+		}
+		dst, ok := r.Match.Destination()
+		if !ok {
+			continue
+		}
+		// The destination is the first component (RFC 8955 section 4.2).
+		rest := flowspec.Match{Family: r.Match.Family, Components: r.Match.Components[1:]}
+		switch {
+		case len(rest.Components) == 0:
+			matchesAll = true
+			if m.Action.Kind == attack.Discard || m.Action.GivesUp() {
+				out.Offline = append(out.Offline, dst.String())
+			}
+		case !slices.ContainsFunc(distinct, rest.Equal):
+			distinct = append(distinct, rest)
+			out.Matches = append(out.Matches, strings.TrimPrefix(r.Match.String(), "dst "+dst.String()+" "))
+		}
+	}
+	if matchesAll {
+		out.Matches = nil
+	}
+	if len(m.Rules) == 0 && m.Action.GivesUp() { // The blackhole is lifted at the moment.
+		out.Offline = out.GetPieces()
+	}
+}
+
+// RateShare returns the limit of rule r of mitigation m if several rules share the limit of m, and
+// otherwise "".
+func RateShare(m *record.Mitigation, r *flowspec.Rule) string {
+	if m.Action.Limit() == 0 || len(m.Rules) < 2 {
+		return ""
+	}
+	var rate float64
+	for _, a := range r.Actions {
+		rate += float64(a.Rate)
+	}
+	return m.Action.RateText(rate)
+}
+
 // setRateFields sets two fields of a mitigation's API message: the highest rate limit of any one
 // rule, and the total of all rules' limits multiplied by the number of routers.
 func setRateFields(out *pb.Mitigation, m *record.Mitigation, routers int) {
@@ -254,16 +304,12 @@ func setRateFields(out *pb.Mitigation, m *record.Mitigation, routers int) {
 			most = max(most, float64(a.Rate))
 		}
 	}
-	text := func(rate float64) string { return flowspec.BytesPerSecond(rate).String() }
-	switch {
-	case most == 0:
+	if most == 0 {
 		return
-	case m.Action.Kind == attack.RateLimitPackets:
-		text = func(rate float64) string { return flowspec.PacketsPerSecond(rate).String() }
 	}
-	out.RatePerRule = text(most)
+	out.RatePerRule = m.Action.RateText(most)
 	if routers > 0 {
-		out.RateTotal = text(sum * float64(routers))
+		out.RateTotal = m.Action.RateText(sum * float64(routers))
 	}
 }
 
@@ -294,13 +340,13 @@ func originText(o record.Origin) string {
 func PhaseText(p record.Phase) string {
 	switch p {
 	case record.Active:
-		return "active"
+		return pb.PhaseActive
 	case record.Over:
-		return "over"
+		return pb.PhaseOver
 	case record.Ending:
-		return "ending"
+		return pb.PhaseEnding
 	case record.Pending:
-		return "pending"
+		return pb.PhasePending
 	default:
 		return ""
 	}

@@ -87,7 +87,7 @@ func policyProto(x *inventory.Policy) *pb.Policy {
 		Require: string(x.Require), TrustHints: x.TrustHints, CapacityShare: x.CapacityShare,
 	}
 	if len(x.Ladder) == 0 && x.Require != inventory.RequireProposal {
-		out.Action = actionProto(x.Action)
+		out.Action = ActionProto(x.Action)
 	}
 	out.Relax = string(x.Relax)
 	out.Aggregate = aggregateProto(x.Aggregate)

@@ -177,7 +177,11 @@ func attackShowCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			p.Owner = newMitigationLookup(ctx, c)
+			p.Owner = func(id string) *pb.Mitigation {
+				// If the lookup fails, the attack is printed without the mitigation's rule.
+				r, _ := c.Mitigations.Get(ctx, &pb.GetRequest{Id: id})
+				return r.GetMitigation()
+			}
 			if err := p.Attack(r); err != nil {
 				return err
 			}

@@ -34,7 +34,6 @@ func RulesCommand(a *cli.App) *cobra.Command {
 		func(ctx context.Context, c *client.Client, p *output.Printer, _ []string) error {
 			if p.Format == output.Table {
 				req.MostRouters = maxListedRouters
-				p.Owner = newMitigationLookup(ctx, c)
 			}
 			return p.RulePages(rulePages(ctx, c, &req))
 		})
@@ -64,36 +63,6 @@ func rulePages(ctx context.Context, c *client.Client, req *pb.ListRulesRequest) 
 		}
 		return c.ListRules(ctx, req)
 	})
-}
-
-// newMitigationLookup returns a caching function that looks up a mitigation by ID, and returns nil
-// if that fails. The function fetches the first FirstRulePageSize mitigations one by one, so that
-// the first page of rules does not wait for the full list. After that, it fetches the full list
-// once.
-func newMitigationLookup(ctx context.Context, c *client.Client) func(id string) *pb.Mitigation {
-	known, listed := map[string]*pb.Mitigation{}, false
-	return func(id string) *pb.Mitigation {
-		switch _, ok := known[id]; {
-		case ok || listed:
-		case len(known) < FirstRulePageSize:
-			// If the lookup fails, the rule is printed without details from its mitigation.
-			r, _ := c.Mitigations.Get(ctx, &pb.GetRequest{Id: id})
-			known[id] = r.GetMitigation()
-		default:
-			listed = true
-			for r, err := range cli.Paginate(ctx, func(ctx context.Context, token string) (*pb.ListResponse, error) {
-				return c.Mitigations.List(ctx, &pb.ListRequest{PageSize: cli.ListPageSize, PageToken: token})
-			}) {
-				if err != nil {
-					break
-				}
-				for _, m := range r.GetMitigations() {
-					known[m.GetId()] = m
-				}
-			}
-		}
-		return known[id]
-	}
 }
 
 func rulesReleaseCommand(a *cli.App) *cobra.Command {

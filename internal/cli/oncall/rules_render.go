@@ -167,8 +167,11 @@ func parseRenderItem(rule *pb.Rule) (render.Item, error) {
 		m, err := flowspec.NewMatch(family, flowspec.Destination(p))
 		item := render.Item{Rule: flowspec.Rule{Match: m}, RTBH: true, Note: note}
 		if carries == wanted.Upstream {
-			item.Upstream = cmp.Or(strings.TrimPrefix(strings.Join(rule.GetActions(), ", "), "upstream "), "the provider")
-			item.Upstream, item.Diverted = strings.CutPrefix(item.Upstream, "divert to ")
+			if rule.GetAction() == nil { // The route may be a diversion, which must not become a blackhole.
+				return item, fmt.Errorf("cannot use rule %q: the node does not state its action; upgrade the node", rule.GetRule())
+			}
+			item.Upstream = cmp.Or(strings.ReplaceAll(rule.GetAction().GetUpstream(), ",", ", "), "the provider")
+			item.Diverted = rule.GetAction().GetDivert()
 		}
 		return item, err
 	}

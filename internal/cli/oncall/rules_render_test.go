@@ -31,7 +31,7 @@ func TestParseRenderItem(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			// A route that is decoded from its key has no action, which prints as "accept".
-			item, err := parseRenderItem(&pb.Rule{Rule: c.rule, Key: c.key, Mitigations: []string{"M1", "M2"}, Actions: []string{"upstream transit-a, transit-b"}})
+			item, err := parseRenderItem(&pb.Rule{Rule: c.rule, Key: c.key, Mitigations: []string{"M1", "M2"}, Action: &pb.Action{Upstream: "transit-a,transit-b"}})
 			got := item.Rule.String()
 			if err != nil {
 				got = err.Error()[:min(len(c.want), len(err.Error()))]

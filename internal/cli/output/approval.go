@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/internal/traffic/impact"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -19,13 +20,13 @@ func (p *Printer) Approvals(r *pb.ListApprovalsResponse) error {
 		head: []string{"ID", "KIND", "CUSTOMER", "WHAT", "ASKED BY", "LEFT", "WHY"}, emptyText: "No requests await approval.",
 		optional: []string{"ASKED", "WHY"}, truncatable: []string{"WHY", "ASKED BY", "CUSTOMER", "WHAT"},
 	}
-	times := slices.ContainsFunc(r.GetApprovals(), func(a *pb.Approval) bool { return a.GetStatus() != "pending" })
+	times := slices.ContainsFunc(r.GetApprovals(), func(a *pb.Approval) bool { return a.GetStatus() != pb.ApprovalPending })
 	if times {
 		t.head = slices.Insert(t.head, 6, "ASKED", "DECIDED")
 	}
 	for _, a := range r.GetApprovals() {
 		left := cell{FormatDuration(max(0, a.GetUntil().AsTime().Sub(p.Now))), normal}
-		if a.GetStatus() != "pending" {
+		if a.GetStatus() != pb.ApprovalPending {
 			left = cell{a.GetStatus(), dim}
 		}
 		row := []cell{
@@ -57,7 +58,7 @@ func (p *Printer) Approval(r *pb.GetApprovalResponse) error {
 	if a != nil {
 		p.printField("approval", fmt.Sprintf("%s, %s: %s", a.GetId(), a.GetStatus(), a.GetWhat()))
 	}
-	if a.GetStatus() != "pending" {
+	if a.GetStatus() != pb.ApprovalPending {
 		p.printApprovalDetails(a)
 		p.MitigationCard(r.GetMitigation())
 		p.printField(" ", r.GetVerdict().GetText())
@@ -91,7 +92,7 @@ func (p *Printer) Approval(r *pb.GetApprovalResponse) error {
 		case i == maxShownIDs && !p.Wide:
 			p.Sentence("And %d more (-o wide prints all).", len(after)-i)
 		case i > maxShownIDs && !p.Wide:
-		case m.GetPhase() == "over":
+		case m.GetPhase() == pb.PhaseOver:
 			p.printField("ends "+m.GetId(), summarizeMitigation(m))
 		default:
 			p.printField(m.GetId(), summarizeMitigation(m))
@@ -178,11 +179,11 @@ func (p *Printer) printApprovalState(m *pb.Mitigation) {
 // remainingTimeCell returns the LEFT cell of a mitigation list. It shows the remaining time and any
 // special state, or how the mitigation ended.
 func (p *Printer) remainingTimeCell(m *pb.Mitigation) cell {
-	time := FormatDuration(max(0, expectedEnd(m).AsTime().Sub(p.Now)))
+	time := FormatDuration(max(0, display.ExpectedEnd(m).AsTime().Sub(p.Now)))
 	switch {
-	case m.GetPhase() == "over":
+	case m.GetPhase() == pb.PhaseOver:
 		return cell{m.GetEnd(), dim}
-	case m.GetPhase() == "pending":
+	case m.GetPhase() == pb.PhasePending:
 		return cell{"pending " + time, yellow}
 	case isSuspended(m):
 		return cell{time + " suspended", red}

@@ -131,22 +131,19 @@ func whyEffectIsUnknown(s *pb.AttackSummary) string {
 
 // adviceForShownAttack returns the next action for an ongoing attack. Pages and lists send the
 // reader to "attack show", so here that advice gives way to the command that applies the remedy.
-func (p *Printer) adviceForShownAttack(a *pb.Attack) string {
-	advice := a.GetAssessment().GetAdvice()
-	text, target, namesShow := strings.Cut(advice, ": tidegate attack show ")
-	// The advice for an attack that outruns its rules refers to the details of the wide output.
-	outrun := strings.HasPrefix(advice, incident.OutrunAdvice)
+func (p *Printer) adviceForShownAttack(a *pb.Attack) (text, command string) {
+	assessment := a.GetAssessment()
+	text, command = display.NextStep(assessment)
+	startsRule := assessment.GetAction() == pb.NextStartRule
 	switch {
-	case outrun && p.Wide:
-		return splitSentences(advice)[0]
-	case outrun:
-		return advice
-	case a.GetPrepared() != nil && (advice == "" || namesShow):
-		return cmp.Or(text, "If this is an attack, start the prepared rule") + ": " + incident.PreparedCommand(a.GetAttackId())
-	case namesShow:
-		return "Derive a rule or an access list: tidegate mitigation suggest " + target
+	case a.GetPrepared() != nil && (text == "" || startsRule):
+		return cmp.Or(text, "If this is an attack, start the prepared rule:"), incident.PreparedCommand(a.GetAttackId())
+	case startsRule:
+		return "Derive a rule or an access list:", "tidegate mitigation suggest " + assessment.GetTarget()
+	case p.Wide && command == incident.OutrunCommand+assessment.GetTarget():
+		return incident.OutrunRemedy, "" // The command would print this output again.
 	default:
-		return advice
+		return text, command
 	}
 }
 

@@ -32,7 +32,7 @@ func (p *Printer) Audit(r *pb.AuditServiceListResponse) error {
 		}
 		at, changes := p.formatShortTime(rec.GetAt()), strings.Join(kinds, " ")
 		outcome, _ := display.Event(rec.GetOutcome(), "")
-		outcome = cmp.Or(display.AuditNote(rec.GetDifferences()), outcome)
+		outcome = cmp.Or(rec.GetNote(), outcome)
 		if p.Wide {
 			at = p.formatTime(rec.GetAt())
 		}

@@ -4,8 +4,6 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
-
-	"github.com/tidegate/tidegate/internal/display"
 )
 
 // maxCardLines is the height of a card without -o wide. It leaves room for the prompt and the
@@ -42,9 +40,8 @@ func (c *card) add(label string, texts ...string) *cardField {
 	return f
 }
 
-// addNextAction appends the advice for the next action, with the command at its end on a line of its own.
-func (c *card) addNextAction(advice string) {
-	text, command := display.SplitAdvice(advice)
+// addNextAction appends the advice for the next action, with its command on a line of its own.
+func (c *card) addNextAction(text, command string) {
 	c.add("Next", text).command = oneLine(command)
 }
 

@@ -46,6 +46,7 @@ func floodSummary() *pb.AttackSummary {
 			Assessment: &pb.Assessment{
 				Sentence: "The customer is harmed: its line is congested.", Evidence: "The line is congested (measured by probes); probe loss 55 %.",
 				Action: "start_rule", Advice: "Start the prepared rule: tidegate attack show 203.0.113.10/32",
+				Command: "tidegate attack show 203.0.113.10/32",
 			},
 		},
 	}
@@ -91,7 +92,10 @@ func circuitIncident() *pb.Incident {
 	in := &pb.Incident{
 		Id: "I20261123-030000-00c1c0de", Kind: pb.IncidentKind_INCIDENT_KIND_CIRCUIT, Upstream: "transit-a", Began: stamp(-4 * time.Minute),
 		Status: incident.NeedsYou, PeakBitsPerSecond: 9.9e9, HarmedFor: durationpb.New(4 * time.Minute), Circuit: &pb.CongestedCircuit{Full: true},
-		Assessment: &pb.Assessment{Evidence: "The circuit carries 9.9Gbps of 10Gbps.", Action: incident.CallProvider, Advice: incident.ProviderRequestAdvice("transit-a")},
+		Assessment: &pb.Assessment{
+			Evidence: "The circuit carries 9.9Gbps of 10Gbps.", Action: incident.CallProvider, Advice: incident.ProviderRequestAdvice("transit-a"),
+			Command: "tidegate upstream request transit-a",
+		},
 	}
 	for i := range 6 {
 		in.Circuit.Floods = append(in.Circuit.Floods, &pb.CircuitFlood{BitsPerSecond: 1e9 * float64(6-i), Match: fmt.Sprintf("dst 203.0.%d.0/24 proto udp sport 123", i)})
@@ -200,7 +204,10 @@ func withLongTexts(s *pb.AttackSummary) *pb.GetAttackResponse {
 	s.Attack.CustomerName = long("name")
 	s.Attack.Why = long("why")
 	s.Attack.Contradiction = "sampling_rate"
-	s.Attack.Assessment = &pb.Assessment{Sentence: long("status"), Evidence: long("evidence"), Advice: long("advice") + ": tidegate attack show 203.0.113.10/32"}
+	s.Attack.Assessment = &pb.Assessment{
+		Sentence: long("status"), Evidence: long("evidence"), Advice: long("advice") + ": tidegate attack show 203.0.113.10/32",
+		Command: "tidegate attack show 203.0.113.10/32",
+	}
 	return &pb.GetAttackResponse{Summary: s, Missing: []string{long("history")}, Read: &pb.ReadInfo{Node: "n3", Age: durationpb.New(time.Minute)}}
 }
 
@@ -377,10 +384,12 @@ uni-b: tidegate attack show 192.0.2.2/32
 // TestAdviceForOutrunAttackStartsNoRule checks that the command that shows the target's normal
 // traffic is not replaced by the one that starts the prepared rule, and is not named after it has run.
 func TestAdviceForOutrunAttackStartsNoRule(t *testing.T) {
-	advice := incident.OutrunAdvice + "203.0.113.10/32"
-	a := &pb.Attack{Prepared: &pb.StartRequest{}, Assessment: &pb.Assessment{Advice: advice}}
+	const target = "203.0.113.10/32"
+	advice := incident.OutrunAdvice + target
+	a := &pb.Attack{Prepared: &pb.StartRequest{}, Assessment: &pb.Assessment{Advice: advice, Command: incident.OutrunCommand + target, Target: target}}
 	for wide, want := range map[bool]string{false: advice, true: "Start a rule for the traffic that the target does not need."} {
-		if got := (&Printer{Wide: wide}).adviceForShownAttack(a); got != want {
+		text, command := (&Printer{Wide: wide}).adviceForShownAttack(a)
+		if got := joinNonEmpty(" ", text, command); got != want {
 			t.Errorf("wide %t: adviceForShownAttack() = %q, want %q", wide, got, want)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -44,7 +45,7 @@ func (p *Printer) Circuits(r *pb.ListUpstreamsResponse) error {
 		c.add("Provider", p.firstValues(describeProviderRulesAndRoutes(u), 1+maxShownProviderRules)...)
 		c.add("Incident", in.GetId())
 		c.addCautions(nil, u.GetCaution())
-		c.addNextAction(in.GetAssessment().GetAdvice())
+		c.addNextAction(display.NextStep(in.GetAssessment()))
 		c.print()
 	}
 	p.warnIfStale(r.GetRead())
@@ -109,16 +110,18 @@ func (c *card) addCircuitState(in *pb.Incident) {
 		sentence = "The circuit is full." // The assessment would repeat the floods.
 		if !in.GetCircuit().GetFull() {
 			sentence = "Recent flow samples show floods that fill the circuit at times."
+		} else if in.GetStatus() == incident.Checking {
+			sentence = "It pages if it stays full."
 		}
 	}
-	c.addAssessment(in.GetStatus(), &pb.Assessment{Sentence: sentence}, "")
+	c.addAssessment(incident.ShownStatus(in), &pb.Assessment{Sentence: sentence}, "")
 	c.add("Floods", c.p.firstValues(floods, maxShownFloods)...)
 }
 
-// printNextAction prints advice that ends with a command.
-func (p *Printer) printNextAction(advice string) {
+// printNextAction prints the next action of an assessment.
+func (p *Printer) printNextAction(a *pb.Assessment) {
 	c := &card{p: p}
-	c.addNextAction(advice)
+	c.addNextAction(display.NextStep(a))
 	c.print()
 }
 
@@ -134,9 +137,9 @@ func (c *card) addCircuitIncident(in *pb.Incident) {
 func (p *Printer) printCircuitSummaries(all []*pb.Incident) {
 	for _, in := range all {
 		why := in.GetAssessment()
-		status := statusCell(in.GetStatus())
+		status := statusCell(incident.ShownStatus(in))
 		p.printWrapped(status.style, "Transit circuit %s: %s (%s). %s %s", in.GetUpstream(), status.text, in.GetId(), why.GetEvidence(), why.GetSentence())
-		p.printNextAction(why.GetAdvice())
+		p.printNextAction(why)
 		p.Sentence("")
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/policy/reason"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -14,11 +15,11 @@ func describePolicyAction(q *pb.Policy) string {
 		return "as proposed"
 	}
 	if len(q.GetLadder()) == 0 {
-		return DescribeAction(q.GetAction())
+		return orDash(display.Action(q.GetAction()))
 	}
 	var steps []string
 	for _, s := range q.GetLadder() {
-		text := DescribeAction(s.GetAction())
+		text := display.Action(s.GetAction())
 		if d := s.GetAfter().AsDuration(); d > 0 {
 			text += " after " + FormatDuration(d)
 		}
@@ -40,10 +41,10 @@ func (p *Printer) printEscalation(m *pb.Mitigation) {
 	case m.GetHeldUntil() != nil:
 		p.printField("holds", fmt.Sprintf("until %s; then lifted for 5 minutes to test whether the transit circuit fills again",
 			p.formatTime(m.GetHeldUntil())))
-	case m.GetPhase() == "ending":
+	case m.GetPhase() == pb.PhaseEnding:
 		p.printStyledField("quiet", cell{fmt.Sprintf("the attack has ended; announced until %s in case it resumes",
 			p.formatTime(m.GetEndsAt())), yellow})
-	case m.GetQuietTime() != nil && m.GetPhase() == "active":
+	case m.GetQuietTime() != nil && m.GetPhase() == pb.PhaseActive:
 		p.printField("quiet", "after the attack ends, the rules stay announced for "+FormatDuration(m.GetQuietTime().AsDuration()))
 	}
 	if n := m.GetPulses(); n > 0 {
@@ -59,9 +60,9 @@ func (p *Printer) printEscalation(m *pb.Mitigation) {
 	}
 	if next := int(m.GetNext()); 0 < next && next <= len(m.GetLadder()) {
 		step := m.GetLadder()[next-1]
-		text := fmt.Sprintf("%s at %s, if the attack is still reported then", DescribeAction(step.GetAction()), p.formatTime(m.GetNextStep()))
+		text := fmt.Sprintf("%s at %s, if the attack is still reported then", display.Action(step.GetAction()), p.formatTime(m.GetNextStep()))
 		if step.GetAction().GetUpstream() != "" {
-			text = fmt.Sprintf("%s, from %s on, while the transit circuit is full and the attack is reported", DescribeAction(step.GetAction()), p.formatTime(m.GetNextStep()))
+			text = fmt.Sprintf("%s, from %s on, while the transit circuit is full and the attack is reported", display.Action(step.GetAction()), p.formatTime(m.GetNextStep()))
 		}
 		if c := step.GetMinConfidence(); c > 0 {
 			text += fmt.Sprintf(" with a confidence of at least %v", c)

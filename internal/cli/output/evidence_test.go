@@ -23,7 +23,7 @@ func TestRouterEvidenceOmitsUnknownRouters(t *testing.T) {
 	}
 	var b strings.Builder
 	p := &output.Printer{Wide: true, W: &b, Now: now, Width: 120}
-	if err := p.Rules(&pb.ListRulesResponse{Rules: []*pb.Rule{{Rule: "dst 203.0.113.7/32 => discard", Kind: "flowspec", Mitigations: []string{"M1"}, Customer: "uni-a", Evidence: says, RouterEvidence: "edge1 hitting"}}}); err != nil {
+	if err := p.Rules(&pb.ListRulesResponse{Rules: []*pb.Rule{{Rule: "dst 203.0.113.7/32 => discard", Match: "dst 203.0.113.7/32", Actions: []string{"discard"}, Kind: "flowspec", Mitigations: []string{"M1"}, Customer: "uni-a", Evidence: says, RouterEvidence: "edge1 hitting"}}}); err != nil {
 		t.Fatal(err)
 	}
 	// The mitigation has two rules. All three routers report on the first, and only edge1 on the

@@ -69,7 +69,7 @@ func (p *Printer) printDiagnosis(d *pb.Diagnosis) {
 	default:
 		verdict.style = red
 	}
-	c.addNextAction(d.GetAdvice())
+	c.addNextAction(display.NextStep(d))
 	c.print()
 	p.Sentence("")
 	for _, f := range d.GetFindings() {

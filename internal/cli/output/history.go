@@ -46,7 +46,7 @@ func (p *Printer) MitigationHistory(r *pb.GetResponse) error {
 // how long it lasted.
 func (p *Printer) describeLifetime(m *pb.Mitigation) string {
 	began := m.GetCreated()
-	if m.GetPhase() != "over" {
+	if m.GetPhase() != pb.PhaseOver {
 		return fmt.Sprintf("%s; started %s", m.GetPhase(), p.formatTimeAndDistance(began))
 	}
 	lasted := m.GetEndedAt().AsTime().Sub(began.AsTime())

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/policy/reason"
@@ -85,7 +86,7 @@ func (p *Printer) Incident(r *pb.GetIncidentResponse) error {
 	c.add("Timeline", events...)
 	c.addIncidentID(in.GetId())
 	if in.GetEnded() == nil {
-		c.addNextAction(in.GetAssessment().GetAdvice())
+		c.addNextAction(display.NextStep(in.GetAssessment()))
 	}
 	c.print()
 	if p.Wide {

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidegate/tidegate/api/client"
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -18,43 +19,6 @@ import (
 // maxShownRules is the number of rules, prefixes or similar items that a list shows before it
 // summarises the rest as a count.
 const maxShownRules = 40
-
-// DescribeAction returns a short description of a mitigation action, such as "discard", or "-" if
-// no action is set.
-func DescribeAction(a *pb.Action) string {
-	text := ""
-	switch {
-	case a.GetDiscard():
-		text = "discard"
-	case a.GetRate() != "":
-		text = "rate " + a.GetRate()
-	case a.GetRedirect() != "":
-		text = "redirect " + a.GetRedirect()
-	case a.GetRedirectIp() != "" && a.GetCopy():
-		text = "copy to " + a.GetRedirectIp()
-	case a.GetRedirectIp() != "":
-		text = "redirect to " + a.GetRedirectIp()
-	case a.GetMark() != "":
-		text = "mark " + a.GetMark()
-	case a.GetRtbh():
-		text = "rtbh"
-	case a.GetScrubber() != "":
-		text = "scrubber " + a.GetScrubber()
-	case a.GetDivert():
-		text = "divert to " + a.GetUpstream()
-	case a.GetUpstream() != "":
-		text = "upstream " + strings.ReplaceAll(a.GetUpstream(), ",", ", ")
-	default:
-		return "-"
-	}
-	if a.GetSample() {
-		text += ", sample"
-	}
-	if a.GetContinue() {
-		text += ", continue"
-	}
-	return text
-}
 
 // Mitigations prints a list of mitigations, page by page as the pages arrive.
 func (p *Printer) Mitigations(pages iter.Seq2[*pb.ListResponse, error]) error {
@@ -73,7 +37,7 @@ func (p *Printer) Mitigations(pages iter.Seq2[*pb.ListResponse, error]) error {
 		if err != nil {
 			return err
 		}
-		if !times && slices.ContainsFunc(r.GetMitigations(), func(m *pb.Mitigation) bool { return m.GetPhase() == "over" }) {
+		if !times && slices.ContainsFunc(r.GetMitigations(), func(m *pb.Mitigation) bool { return m.GetPhase() == pb.PhaseOver }) {
 			// Switch to a table with start and end times for the remaining rows.
 			t, times = mitigationTable(true), true
 		}
@@ -136,7 +100,7 @@ func (p *Printer) mitigationRow(m *pb.Mitigation, withTimes bool) []cell {
 		{m.GetId(), bold},
 		{text: m.GetCustomer()},
 		{text: firstAndCount(m.GetTargets())},
-		{text: DescribeAction(m.GetAction())},
+		{text: orDash(display.Action(m.GetAction()))},
 		{text: fmt.Sprint(len(m.GetRules()))},
 		p.remainingTimeCell(m),
 		{text: requestedBy(m)},
@@ -304,7 +268,7 @@ func (p *Printer) MitigationCard(m *pb.Mitigation) {
 // given notes.
 func (p *Printer) printCardBody(m *pb.Mitigation, notes []string) {
 	p.printField("customer", m.GetCustomer())
-	p.printField("action", actionLine(m))
+	p.printField("action", display.Action(m.GetAction()))
 	p.printListField("target", m.GetTargets(), maxShownRules)
 	p.printField("by", describeOrigin(m))
 	p.printField("why", m.GetReason())
@@ -369,9 +333,11 @@ func ruleLines(m *pb.Mitigation, showShares bool) []string {
 	}
 	out := slices.Clone(m.GetRules())
 	for i, r := range out {
-		out[i] = ruleWithLimitAndShare(r, m)
-		if !showShares && out[i] != r {
-			out[i], _, _ = strings.Cut(r, " => ")
+		if shares := m.GetRateShares(); i < len(shares) {
+			out[i] = shares[i].GetMatch()
+			if showShares {
+				out[i] = display.RuleWithShare(out[i], m.GetAction(), shares[i].GetRate())
+			}
 		}
 		if id := by[r]; id != "" {
 			out[i] += " (overridden by " + id + ")"
@@ -424,7 +390,7 @@ func UndeliveredRulesWarning(m *pb.Mitigation, peers []*pb.Peer) string {
 		switch {
 		case s.GetOut():
 			out++
-		case s.GetState() == "established":
+		case s.GetState() == pb.SessionEstablished:
 			up++
 		}
 	}
@@ -453,7 +419,7 @@ func CombinedUndeliveredRulesWarning(ms []*pb.Mitigation, peers []*pb.Peer) stri
 	// reached.
 	reached := map[string]bool{}
 	for _, m := range ms {
-		if m.GetPhase() != "active" && m.GetPhase() != "ending" {
+		if m.GetPhase() != pb.PhaseActive && m.GetPhase() != pb.PhaseEnding {
 			continue
 		}
 		announced++
@@ -505,28 +471,14 @@ func idOrNotStarted(id string) string {
 	return id
 }
 
-// expectedEnd returns the time at which m ends if no further signals arrive. After the attack has
-// ended, this is the end of the quiet time, during which the rules stay announced. The quiet time
-// does not apply while upstream providers discard the traffic, because the end of the attack cannot
-// be observed then.
-func expectedEnd(m *pb.Mitigation) *timestamppb.Timestamp {
-	switch {
-	case m.GetHeldUntil() != nil && len(m.GetRules()) == 0:
-		return m.GetHeldUntil()
-	case m.GetHeldUntil() == nil && m.GetPhase() == "ending" && m.GetEndsAt() != nil:
-		return m.GetEndsAt()
-	}
-	return m.GetExpires()
-}
-
 // printEndTime prints when m will end, when its pending request expires, or when and how it ended.
 func (p *Printer) printEndTime(m *pb.Mitigation) {
-	if m.GetPhase() == "pending" {
+	if m.GetPhase() == pb.PhasePending {
 		p.printStyledField("phase", cell{"pending: nothing is announced; the request expires " + p.formatTimeAndDistance(m.GetExpires()), yellow})
 		return
 	}
-	if m.GetPhase() != "over" {
-		p.printField("ends", p.formatTimeAndDistance(expectedEnd(m)))
+	if m.GetPhase() != pb.PhaseOver {
+		p.printField("ends", p.formatTimeAndDistance(display.ExpectedEnd(m)))
 		return
 	}
 	text := fmt.Sprintf("ended at %s: %s", p.formatTimeAndDistance(m.GetEndedAt()), m.GetEnd())
@@ -553,13 +505,6 @@ func describeOrigin(m *pb.Mitigation) string {
 	default:
 		return m.GetBy()
 	}
-}
-
-func actionLine(m *pb.Mitigation) string {
-	if m.GetAction() == nil {
-		return ""
-	}
-	return DescribeAction(m.GetAction())
 }
 
 // reflectorClientsSuffix returns a suffix with the number of routers that enforce m's rules,
@@ -663,4 +608,21 @@ func unitForCount[N ~int | ~int32 | ~int64 | ~uint32 | ~uint64](n N, unit string
 		return word + "y"
 	}
 	return strings.TrimSuffix(unit, "s")
+}
+
+// rateLine describes m's rate limit, which each router enforces separately. It returns "" if m has
+// no rate limit or no rules.
+func rateLine(m *pb.Mitigation) string {
+	rate := m.GetAction().GetRate()
+	if rate == "" || len(m.GetRules()) == 0 {
+		return ""
+	}
+	text := rate + " per router"
+	if n := len(m.GetRules()); n > 1 {
+		text += ", shared by " + format.Plural(n, "rule")
+	}
+	if n := routerCount(m); n > 1 && m.GetRateTotal() != "" {
+		text += fmt.Sprintf("; up to %s on %d routers together", display.RoundRates(m.GetRateTotal()), n)
+	}
+	return text
 }

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	"github.com/tidegate/tidegate/internal/traffic/impact"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -111,7 +112,7 @@ func (p *Printer) printRequestVerdict(v *pb.Verdict) {
 // summarizeMitigation returns a one-line summary of m with its action, target, customer, number of
 // rules and routers.
 func summarizeMitigation(m *pb.Mitigation) string {
-	text := fmt.Sprintf("%s for %s (%s), %s", DescribeAction(m.GetAction()), firstAndCount(m.GetTargets()), m.GetCustomer(), format.Plural(len(m.GetRules()), "rule"))
+	text := fmt.Sprintf("%s for %s (%s), %s", display.Action(m.GetAction()), firstAndCount(m.GetTargets()), m.GetCustomer(), format.Plural(len(m.GetRules()), "rule"))
 	switch n := routerCount(m); {
 	case n == 0: // Either there are no routers, or the caller is a customer and does not see them.
 		return text
@@ -170,28 +171,16 @@ func (p *Printer) printCautions(v *pb.Verdict, m *pb.Mitigation) []string {
 }
 
 // fullyDiscardedPrefixes returns the prefixes to which m discards all traffic while it is
-// announced.
+// announced. If that applies to all of its rules, it returns the shorter list of its targets.
 func fullyDiscardedPrefixes(m *pb.Mitigation) []string {
-	a := m.GetAction()
-	blackhole := a.GetRtbh() || slices.ContainsFunc(strings.Split(a.GetUpstream(), ","), func(name string) bool {
-		// An upstream name with a slash blackholes just one class of packets.
-		return name != "" && !strings.Contains(name, "/")
-	})
-	if m.GetPhase() == "over" || a.GetDivert() || !blackhole && !a.GetDiscard() {
+	offline := m.GetOffline()
+	switch {
+	case m.GetPhase() == pb.PhaseOver || len(m.GetRules()) == 0:
 		return nil
-	}
-	var out []string
-	for _, r := range m.GetRules() {
-		match, _, _ := strings.Cut(r, " => ")
-		if words := strings.Fields(match); len(words) == 2 {
-			// The match consists of just "dst PREFIX".
-			out = append(out, words[1])
-		}
-	}
-	if len(out) > 1 && len(out) == len(m.GetRules()) && len(m.GetSpared()) == 0 {
+	case len(offline) > 1 && len(offline) == len(m.GetRules()) && len(m.GetSpared()) == 0:
 		return m.GetTargets()
 	}
-	return out
+	return offline
 }
 
 // printBriefCard prints the most important details of m as labelled lines. The argument limit
@@ -216,7 +205,7 @@ func (p *Printer) printBriefCard(m *pb.Mitigation, notes []string, limit int) {
 		p.printField("rate", rateLine(m))
 	}
 	p.printEndTime(m)
-	if m.GetPhase() != "pending" {
+	if m.GetPhase() != pb.PhasePending {
 		// For a pending mitigation, the verdict has already mentioned the approval.
 		p.printApprovalState(m)
 	}

@@ -39,6 +39,7 @@ func startResponse(rule string, notes ...string) *pb.StartResponse {
 // serious consequence, and then only the rules, the end time and the reason.
 func TestMitigationStartPrintsBriefSummary(t *testing.T) {
 	r := startResponse("dst 203.0.113.0/24 => discard", "every packet to the destinations is taken, whatever its protocol")
+	r.Mitigation.Offline = []string{"203.0.113.0/24"}
 	want := `M1 started: discard for 203.0.113.0/24 (uni-a), 1 rule on edge1.
 Caution: ALL traffic to 203.0.113.0/24 is discarded, legitimate traffic too.
 rules        dst 203.0.113.0/24 => discard
@@ -121,8 +122,8 @@ func TestSuspendedMitigationIsFlagged(t *testing.T) {
 	const why = "suspended, no rules are advertised: scrubber dc1 is down (timeout)"
 	m := startResponse("").GetMitigation()
 	m.Action, m.Rules, m.ScrubberFallback = &pb.Action{Scrubber: "dc1"}, nil, why
-	want := `ID  CUSTOMER  TARGET          ACTION        RULES  LEFT            WHY
-M1  uni-a     203.0.113.0/24  scrubber dc1  0      365d suspended  ticket 4711
+	want := `ID  CUSTOMER  TARGET          ACTION                  RULES  LEFT            WHY
+M1  uni-a     203.0.113.0/24  divert to scrubber dc1  0      365d suspended  ticket 4711
 M1 is not in force: ` + why + ".\n"
 	list := func(p *Printer) error {
 		return p.Mitigations(singlePage(&pb.ListResponse{Mitigations: []*pb.Mitigation{m}}))
@@ -150,21 +151,5 @@ func TestWarningThatUserConfirmedIsNotRepeated(t *testing.T) {
 	got := renderTable(t, Printer{Confirmed: "cuts connections"}, func(p *Printer) error { return p.Started(r) })
 	if strings.Contains(got, "cuts connections") || !strings.Contains(got, "only partly enforced") {
 		t.Errorf("want only the caution that was not confirmed (only partly enforced); got:\n%s", got)
-	}
-}
-
-// TestRuleTextShowsTotalLimitAndShare checks that a rule with a share of a rate limit is shown with
-// the mitigation's total limit and its rounded share. Other rules must be unchanged.
-func TestRuleTextShowsTotalLimitAndShare(t *testing.T) {
-	m := &pb.Mitigation{Action: &pb.Action{Rate: "800Mbps"}}
-	for action, want := range map[string]string{
-		"rate 800Mbps":               "rate 800Mbps",
-		"rate 403.1496Mbps":          "rate 800Mbps (share 403Mbps)",
-		"rate 6.2992125Mbps, sample": "rate 800Mbps, sample (share 6.3Mbps)",
-		"discard":                    "discard",
-	} {
-		if got := ruleWithLimitAndShare("dst 203.0.113.0/25 => "+action, m); got != "dst 203.0.113.0/25 => "+want {
-			t.Errorf("ruleWithLimitAndShare with action %q = %q, want the action %q", action, got, want)
-		}
 	}
 }

@@ -62,7 +62,7 @@ type Printer struct {
 	// Unreached returns a warning about the routers that do not receive the mitigation being
 	// printed, or "" if all do. It may be nil.
 	Unreached func() string
-	// Owner looks up a mitigation by ID while rules or an attack are printed, and returns nil if
+	// Owner looks up a mitigation by ID while an attack is printed, and returns nil if
 	// it is unknown. Owner may be nil.
 	Owner func(id string) *pb.Mitigation
 	// Confirmed is the text of a caution that the user has just confirmed on this terminal. That

@@ -31,6 +31,7 @@ func sampleMitigation() *pb.Mitigation {
 	return &pb.Mitigation{
 		Id: "M17", Customer: "uni-a", Origin: "operator", Targets: []string{"203.0.113.0/24"}, Action: &pb.Action{Rate: "60Mbps"},
 		Rules:       []string{"dst 203.0.113.0/30 proto udp sport 53 => rate 10Mbps", "dst 203.0.113.8/29 proto udp sport 53 => rate 10Mbps"},
+		RateShares:  []*pb.RateShare{{Match: "dst 203.0.113.0/30 proto udp sport 53", Rate: "10Mbps"}, {Match: "dst 203.0.113.8/29 proto udp sport 53", Rate: "10Mbps"}},
 		Pieces:      []string{"203.0.113.0/30", "203.0.113.8/29"},
 		Exempt:      []*pb.Exemption{{Prefix: "203.0.113.4/30", Kind: "link", Name: "uni-a"}, {Prefix: "224.0.0.0/4", Kind: "built-in"}},
 		Unprotected: []string{"203.0.113.128/25"}, Rounded: true,
@@ -74,6 +75,7 @@ func withdrawnMitigation() *pb.Mitigation {
 	m := sampleMitigation()
 	m.Id, m.Phase, m.End, m.EndedAt, m.EndedBy, m.EndNote = "M16", "over", "withdrawn", stamp(-time.Hour), "operator/bob", "false alarm"
 	m.Policy, m.Vector, m.Action = "reflected", "dns_amplification", &pb.Action{Discard: true}
+	m.RateShares = nil
 	return m
 }
 
@@ -82,6 +84,7 @@ func escalatedMitigation() *pb.Mitigation {
 	m := sampleMitigation()
 	m.Origin, m.Policy, m.Vector, m.By, m.Reason, m.ReasonCode = "policy", "reflected", "dns_amplification", "detector/flowmon", "policy reflected: flowmon reports dns_amplification", "mitigated"
 	m.Action, m.Rules = &pb.Action{Discard: true}, m.GetRules()[:1]
+	m.RateShares = nil
 	m.Ladder = []*pb.Step{
 		{Action: &pb.Action{Rate: "60Mbps"}},
 		{Action: &pb.Action{Discard: true}, After: durationpb.New(time.Minute)},
@@ -116,6 +119,7 @@ func probingMitigation() *pb.Mitigation {
 func heldMitigation() *pb.Mitigation {
 	m := probingMitigation()
 	m.Rules = []string{"dst 203.0.113.9/32 => upstream transit-a"}
+	m.Offline = []string{"203.0.113.9/32"}
 	m.Action, m.Phase, m.Step, m.NextStep, m.Next = m.GetLadder()[2].GetAction(), "ending", 3, nil, 0
 	m.HeldUntil, m.EndsAt, m.Expires = stamp(29*time.Minute), stamp(29*time.Minute), stamp(89*time.Minute)
 	return m
@@ -181,18 +185,18 @@ func goldenCases() map[string]func(p *Printer) error {
 	}
 	rules := &pb.ListRulesResponse{Read: read, Silent: []*pb.SilentNode{{Node: "n3", Since: stamp(-time.Minute), Detail: "connection refused"}}, Rules: []*pb.Rule{
 		{
-			Rule: "dst 203.0.113.8/29 proto udp sport 53 => rate 10Mbps", Mitigations: []string{"M17", "M18"}, Customer: "uni-a", Med: 4294967274, Expires: stamp(8 * time.Minute),
+			Rule: "dst 203.0.113.8/29 proto udp sport 53 => rate 10Mbps", Match: "dst 203.0.113.8/29 proto udp sport 53", Mitigations: []string{"M17", "M18"}, Customer: "uni-a", Med: 4294967274, Expires: stamp(8 * time.Minute),
 			Kind: "flowspec", Actions: []string{"rate 10Mbps"}, RouterEvidence: "unknown", Sessions: []*pb.RuleOnSession{
 				session("n1", "edge1", pb.RuleState_RULE_STATE_SENT, ""), session("n2", "edge1", pb.RuleState_RULE_STATE_SENT, ""),
 				session("n3", "edge1", pb.RuleState_RULE_STATE_UNKNOWN, ""), session("n1", "edge2", pb.RuleState_RULE_STATE_OVER_BUDGET, "2400 of 2400 rules used"),
 			},
 		},
 		{
-			Rule: "dst 203.0.113.0/30 proto udp sport 53 => rate 10Mbps", Mitigations: []string{"M17"}, Customer: "uni-a", Med: 4294967274, Expires: stamp(8 * time.Minute),
+			Rule: "dst 203.0.113.0/30 proto udp sport 53 => rate 10Mbps", Match: "dst 203.0.113.0/30 proto udp sport 53", Mitigations: []string{"M17"}, Customer: "uni-a", Med: 4294967274, Expires: stamp(8 * time.Minute),
 			RouterEvidence: "unknown", Kind: "flowspec", Actions: []string{"rate 10Mbps"},
 		},
 		{
-			Rule: "dst 203.0.113.77/32 => rtbh", Mitigations: []string{"M19"}, Customer: "uni-a", Med: 4294967270, Expires: stamp(8 * time.Minute),
+			Rule: "dst 203.0.113.77/32 => rtbh", Match: "dst 203.0.113.77/32", Mitigations: []string{"M19"}, Customer: "uni-a", Med: 4294967270, Expires: stamp(8 * time.Minute),
 			RouterEvidence: "unknown", Kind: "rtbh", Actions: []string{"rtbh"}, Sessions: []*pb.RuleOnSession{session("n1", "edge1-bh", pb.RuleState_RULE_STATE_SENT, "")},
 		},
 	}}
@@ -313,7 +317,7 @@ func goldenCases() map[string]func(p *Printer) error {
 		},
 		"rules-reflected": func(p *Printer) error {
 			return p.Rules(&pb.ListRulesResponse{Read: read, Reflectors: []*pb.Reflector{{Router: "rr1", Clients: 20}}, Rules: []*pb.Rule{{
-				Rule: "dst 203.0.113.7/32 => discard", Kind: "flowspec", Mitigations: []string{"M1"}, Customer: "uni-a", Sessions: []*pb.RuleOnSession{
+				Rule: "dst 203.0.113.7/32 => discard", Match: "dst 203.0.113.7/32", Actions: []string{"discard"}, Kind: "flowspec", Mitigations: []string{"M1"}, Customer: "uni-a", Sessions: []*pb.RuleOnSession{
 					session("n1", "edge1", pb.RuleState_RULE_STATE_SENT, ""), session("n1", "rr1", pb.RuleState_RULE_STATE_SENT, ""), session("n2", "rr1", pb.RuleState_RULE_STATE_SENT, ""),
 				},
 			}}})

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/tidegate/tidegate/api/auth"
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -116,7 +117,11 @@ func routerLabeler(r *pb.ListRulesResponse) func(router string) string {
 // printRuleDetails prints one rule with its sessions and the routers' reports. The argument
 // withEvidenceSummary is false if the caller prints a common evidence summary below several rules.
 func (p *Printer) printRuleDetails(rule *pb.Rule, routerLabel func(router string) string, withEvidenceSummary bool) {
-	p.Sentence("%s", p.colourize(cell{ruleWithLimitAndShare(rule.GetRule(), p.rateLimitOwner(rule)), bold}))
+	text := rule.GetRule()
+	if share := rule.GetRateShare(); share != "" {
+		text = display.RuleWithShare(rule.GetMatch(), rule.GetAction(), share)
+	}
+	p.Sentence("%s", p.colourize(cell{text, bold}))
 	p.Sentence("    %s, %s of %s, ends %s, MED %d", orDash(rule.GetKind()), strings.Join(rule.GetMitigations(), ", "), orDash(rule.GetCustomer()),
 		p.formatTimeAndDistance(rule.GetExpires()), rule.GetMed())
 	for _, g := range sessionGroupsFor(rule, routerLabel) {
@@ -242,7 +247,7 @@ func (p *Printer) Peers(r *pb.ListPeersResponse) error {
 	p.warnDrainedNodes(r.GetOut())
 	for _, s := range r.GetPeers() {
 		state := cell{s.GetState(), yellow}
-		if s.GetState() == "established" {
+		if s.GetState() == pb.SessionEstablished {
 			state.style = green
 		}
 		if s.GetOut() {
@@ -303,7 +308,7 @@ func describePeerProblems(s *pb.Peer) string {
 	if s.GetCaution() != "" {
 		out = append(out, s.GetCaution())
 	}
-	if s.GetLastError() != "" && s.GetState() != "established" {
+	if s.GetLastError() != "" && s.GetState() != pb.SessionEstablished {
 		out = append(out, s.GetLastError())
 	}
 	return strings.Join(out, ", ")

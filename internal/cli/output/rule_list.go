@@ -1,10 +1,12 @@
 package output
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/lib/format"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
@@ -88,12 +90,11 @@ func (p *Printer) addRuleRow(l *ruleList, rule *pb.Rule, routerLabel func(router
 		state = cell{"quarantined: " + k.GetRouter(), red}
 		l.addProblem("%s", p.describeRuleQuarantine(k))
 	}
-	text, share := ruleWithTotalLimit(rule.GetRule(), p.rateLimitOwner(rule))
-	match, action, _ := strings.Cut(text, " => ")
-	if share != "" {
-		action += " (shared)"
+	action := strings.Join(rule.GetActions(), ", ")
+	if rule.GetRateShare() != "" {
+		action = display.SharedLimit(rule.GetAction())
 	}
-	l.add(cell{firstAndCount(rule.GetMitigations()), bold}, cell{text: match}, cell{text: action}, state)
+	l.add(cell{firstAndCount(rule.GetMitigations()), bold}, cell{text: cmp.Or(rule.GetMatch(), rule.GetRule())}, cell{text: action}, state)
 }
 
 // routerNameOrCount returns the name of a single router, or a count such as "3 routers". The number

@@ -19,7 +19,7 @@ func TestRulePagesPrintLikeSingleResponse(t *testing.T) {
 		r := &pb.ListRulesResponse{Read: &pb.ReadInfo{Index: 7, Node: "n1"}, Silent: []*pb.SilentNode{{Node: "n2", Detail: "no answer in time"}}}
 		for i := first; i < to; i++ {
 			r.Rules = append(r.Rules, &pb.Rule{
-				Rule: fmt.Sprintf("dst 203.0.113.%d/32 => discard", i), Key: "01", Mitigations: []string{"M1"}, Kind: "flowspec", RouterEvidence: "unknown",
+				Rule: fmt.Sprintf("dst 203.0.113.%d/32 => discard", i), Actions: []string{"discard"}, Key: "01", Mitigations: []string{"M1"}, Kind: "flowspec", RouterEvidence: "unknown",
 				Sessions: []*pb.RuleOnSession{{Node: "n1", Router: "edge1", State: pb.RuleState_RULE_STATE_SENT}},
 			})
 		}
@@ -52,7 +52,7 @@ func TestRulePagesPrintLikeSingleResponse(t *testing.T) {
 // routers in which a rule has the same state.
 func TestRulesGroupRoutersByState(t *testing.T) {
 	var b strings.Builder
-	r := &pb.Rule{Rule: "dst 203.0.113.9/32 => discard", Mitigations: []string{"M1"}, Kind: "flowspec", Customer: "uni-a", Summaries: []*pb.SessionSummary{
+	r := &pb.Rule{Rule: "dst 203.0.113.9/32 => discard", Match: "dst 203.0.113.9/32", Actions: []string{"discard"}, Mitigations: []string{"M1"}, Kind: "flowspec", Customer: "uni-a", Summaries: []*pb.SessionSummary{
 		{State: pb.RuleState_RULE_STATE_SENT, Nodes: []string{"n1", "n2"}, Routers: []string{"edge1", "edge2"}, RouterCount: 48},
 		{State: pb.RuleState_RULE_STATE_SENT, Nodes: []string{"n3"}, Routers: []string{"rr1", "rr2"}, RouterCount: 50, ClientCount: 5000},
 		{State: pb.RuleState_RULE_STATE_REFUSED, Detail: "no room", Nodes: []string{"n1"}, Routers: []string{"edge3", "edge4"}, RouterCount: 2},

@@ -11,7 +11,7 @@ import (
 )
 
 func statusCell(status string) cell {
-	styles := map[string]cellStyle{incident.NeedsYou: red, incident.Checking: yellow, incident.Protected: green, incident.Over: dim}
+	styles := map[string]cellStyle{incident.NeedsYou: red, incident.Full: red, incident.Checking: yellow, incident.Protected: green, incident.Over: dim}
 	return cell{incident.StatusText(status), styles[status]}
 }
 

@@ -20,7 +20,7 @@ func (p *Printer) SuggestedRules(r *pb.SuggestResponse) error {
 	}
 	if full := r.GetFullUpstream(); full != "" {
 		p.printWrapped(red, "The transit circuit from %s is full.", full)
-		p.printNextAction(incident.ProviderRequestAdvice(full))
+		p.printNextAction(incident.ProviderRequest(full))
 		p.Sentence("")
 	}
 	if len(r.GetLinks()) > 1 {

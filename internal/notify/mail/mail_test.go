@@ -586,7 +586,7 @@ func TestMailReportsEndOnlyAfterLastMitigationEnds(t *testing.T) {
 			t.Fatalf("after withdrawing M%d: dueMails() is empty, want at least one mail", row.ends)
 		}
 		for _, l := range letters {
-			if m := mitigationMailData(l, time.UTC); m.Over != row.over {
+			if m := mitigationMailData(w.State(), l, time.UTC); m.Over != row.over {
 				t.Errorf("after withdrawing M%d: Over = %v, want %v", row.ends, m.Over, row.over)
 			}
 		}

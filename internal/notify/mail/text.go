@@ -16,8 +16,7 @@ import (
 	"time"
 	"unicode"
 
-	"google.golang.org/protobuf/types/known/timestamppb"
-
+	"github.com/tidegate/tidegate/api/scope"
 	"github.com/tidegate/tidegate/internal/config/strict"
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/report"
@@ -266,7 +265,7 @@ func (t *Texts) renderMail(s *policy.State, l *customerMail, zone *time.Location
 	if l.link != nil {
 		return t.RenderLinkMail(s, l.customer, l.link.Kind, log)
 	}
-	return t.attacks.render(l.customer.Mail.Language, mitigationMailData(l, zone), log)
+	return t.attacks.render(l.customer.Mail.Language, mitigationMailData(s, l, zone), log)
 }
 
 // Preview returns the addresses at which a customer would receive email, and two sample emails: one
@@ -350,7 +349,8 @@ func formatTime(t time.Time, zone *time.Location) string {
 
 // mitigationMailData returns the template data for an email, from the current state of its
 // mitigations. Mitigations that were superseded are omitted, unless the email has no others.
-func mitigationMailData(l *customerMail, zone *time.Location) Mail {
+func mitigationMailData(s *policy.State, l *customerMail, zone *time.Location) Mail {
+	view := scope.New(s, l.customer.ID)
 	var all, current []report.Source
 	ofID := make(map[string]*record.Mitigation)
 	for _, w := range l.notices {
@@ -360,9 +360,10 @@ func mitigationMailData(l *customerMail, zone *time.Location) Mail {
 			continue
 		}
 		ofID[id] = m
-		all = append(all, reportSource(id, m))
+		source := report.Source{Mitigation: view.Mitigation(m)}
+		all = append(all, source)
 		if m.End != record.EndSuperseded {
-			current = append(current, reportSource(id, m))
+			current = append(current, source)
 		}
 	}
 	if len(current) > 0 {
@@ -429,44 +430,6 @@ func (m *Mail) addStatus(in *pb.Incident, zone *time.Location) {
 	if since := in.GetQuietSince(); since != nil && m.Status == incident.Over {
 		m.QuietSince = formatTime(since.AsTime(), zone)
 	}
-}
-
-// reportSource converts a mitigation into the input for the customer's version of a report. It
-// copies only the fields that an email needs.
-func reportSource(id string, m *record.Mitigation) report.Source {
-	out := &pb.Mitigation{Id: id, Customer: string(m.Customer), Vector: string(m.Vector), Created: timestamppb.New(m.Created), Phase: "active", End: string(m.End)}
-	out.Action = &pb.Action{Upstream: m.Action.Upstreams, Diversion: &pb.Action_Divert{Divert: m.Action.Divert}}
-	out.Action.Scrubber = m.Action.Scrubber // The report then hides the action of the rules.
-	out.Policy = m.Policy
-	out.By = string(m.By)
-	out.Expires = timestamppb.New(m.Expires)
-	out.FalseAlarm = m.FalseAlarm
-	if rate, ok := strings.CutPrefix(m.Action.String(), "rate "); ok {
-		out.Action.Rate = rate
-	}
-	if len(m.Causes) > 0 {
-		// The customer learns only that there is a cause, not its details.
-		out.Causes = []*pb.Cause{{}}
-	}
-	if m.Phase == record.Over {
-		out.Phase, out.EndedAt = "over", timestamppb.New(m.EndedAt)
-	}
-	for _, p := range m.Targets {
-		out.Targets = append(out.Targets, p.String())
-	}
-	for _, p := range m.Cut.Pieces {
-		out.Pieces = append(out.Pieces, p.String())
-	}
-	for i := range m.Rules {
-		out.Rules = append(out.Rules, m.Rules[i].String())
-	}
-	for _, ev := range m.History {
-		out.History = append(out.History, &pb.Event{At: timestamppb.New(ev.At), What: string(ev.What)})
-	}
-	if len(m.History) == 0 || m.History[0].What != record.EventAsked {
-		out.History = append([]*pb.Event{{At: out.GetCreated(), What: "started"}}, out.GetHistory()...)
-	}
-	return report.Source{Mitigation: out}
 }
 
 func actionCode(k attack.ActionKind) string {

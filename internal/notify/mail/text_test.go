@@ -101,7 +101,7 @@ func TestWithdrawalIsNotMailedAsEndOfAttack(t *testing.T) {
 	w.startRateLimit("203.0.113.10/32")
 	w.write(&decide.WithdrawRequest{ID: 1})
 	c, _ := w.State().Customer("uni-a")
-	m := mitigationMailData(&customerMail{customer: c, notices: slices.Collect(w.State().Notices())}, nil)
+	m := mitigationMailData(w.State(), &customerMail{customer: c, notices: slices.Collect(w.State().Notices())}, nil)
 	if !m.Over || m.AttackOver || len(m.Attacks) != 1 || m.Attacks[0].Why != "it was withdrawn" {
 		t.Errorf("mitigationMailData() = %+v, want Over, not AttackOver, and one attack with Why \"it was withdrawn\"", m)
 	}
@@ -180,7 +180,7 @@ func TestTemplateDataHidesScrubber(t *testing.T) {
 		t.Fatal(err)
 	}
 	c, _ := w.State().Customer("uni-a")
-	data := fmt.Sprintf("%+v", mitigationMailData(&customerMail{customer: c, notices: slices.Collect(w.State().Notices())}, time.UTC))
+	data := fmt.Sprintf("%+v", mitigationMailData(w.State(), &customerMail{customer: c, notices: slices.Collect(w.State().Notices())}, time.UTC))
 	if !strings.Contains(data, "divert to a scrubber") || strings.Contains(data, "4711") || strings.Contains(data, "centre-one") {
 		t.Errorf("template data = %s, want a diversion without the scrubber's name and route target", data)
 	}
@@ -212,5 +212,20 @@ func TestLoadTemplatesValidatesCustomTemplates(t *testing.T) {
 				t.Errorf("LoadTemplates() error = %v, want one containing %q (no error if empty)", err, row.want)
 			}
 		})
+	}
+}
+
+// TestTemplateDataOmitsNestedCustomer has a mitigation with a target that now belongs to a customer
+// inside the recipient's prefix.
+func TestTemplateDataOmitsNestedCustomer(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t, nil)
+	own, nested := netip.MustParsePrefix("203.0.113.10/32"), netip.MustParsePrefix("203.0.113.128/25")
+	w.write(&decide.ApplyRequest{Documents: []inventory.Document{&inventory.Customer{ID: "lab", Within: "uni-a", Official: []netip.Prefix{nested}}}})
+	c, _ := w.State().Customer("uni-a")
+	m := &record.Mitigation{ID: 1, Phase: record.Active, Customer: c.ID, Targets: []netip.Prefix{own, nested}}
+	got := mitigationMailData(w.State(), &customerMail{customer: c, notices: []*record.Waiting{{Mitigation: m}}}, time.UTC).Attacks[0].Targets
+	if want := []string{own.String()}; !slices.Equal(got, want) {
+		t.Errorf("targets = %q, want %q", got, want)
 	}
 }

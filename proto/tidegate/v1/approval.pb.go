@@ -44,10 +44,13 @@ type Approval struct {
 	Reason string                 `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`
 	At     *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=at,proto3" json:"at,omitempty"`
 	// The time at which the request expires unless it is decided.
-	Until         *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=until,proto3" json:"until,omitempty"`
-	DecidedBy     string                 `protobuf:"bytes,11,opt,name=decided_by,json=decidedBy,proto3" json:"decided_by,omitempty"`
-	DecidedAt     *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=decided_at,json=decidedAt,proto3" json:"decided_at,omitempty"`
-	Note          string                 `protobuf:"bytes,13,opt,name=note,proto3" json:"note,omitempty"`
+	Until     *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=until,proto3" json:"until,omitempty"`
+	DecidedBy string                 `protobuf:"bytes,11,opt,name=decided_by,json=decidedBy,proto3" json:"decided_by,omitempty"`
+	DecidedAt *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=decided_at,json=decidedAt,proto3" json:"decided_at,omitempty"`
+	Note      string                 `protobuf:"bytes,13,opt,name=note,proto3" json:"note,omitempty"`
+	// The action and the first targets of a request of the kind start.
+	Action        *Action  `protobuf:"bytes,400,opt,name=action,proto3" json:"action,omitempty"`
+	Targets       []string `protobuf:"bytes,401,rep,name=targets,proto3" json:"targets,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -171,6 +174,20 @@ func (x *Approval) GetNote() string {
 		return x.Note
 	}
 	return ""
+}
+
+func (x *Approval) GetAction() *Action {
+	if x != nil {
+		return x.Action
+	}
+	return nil
+}
+
+func (x *Approval) GetTargets() []string {
+	if x != nil {
+		return x.Targets
+	}
+	return nil
 }
 
 type ListApprovalsRequest struct {
@@ -853,7 +870,7 @@ var File_tidegate_v1_approval_proto protoreflect.FileDescriptor
 
 const file_tidegate_v1_approval_proto_rawDesc = "" +
 	"\n" +
-	"\x1atidegate/v1/approval.proto\x12\vtidegate.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1btidegate/v1/inventory.proto\x1a\x1ctidegate/v1/mitigation.proto\"\xfc\x02\n" +
+	"\x1atidegate/v1/approval.proto\x12\vtidegate.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1btidegate/v1/inventory.proto\x1a\x1ctidegate/v1/mitigation.proto\"\xc5\x03\n" +
 	"\bApproval\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x16\n" +
@@ -870,7 +887,9 @@ const file_tidegate_v1_approval_proto_rawDesc = "" +
 	"decided_by\x18\v \x01(\tR\tdecidedBy\x129\n" +
 	"\n" +
 	"decided_at\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\tdecidedAt\x12\x12\n" +
-	"\x04note\x18\r \x01(\tR\x04note\"?\n" +
+	"\x04note\x18\r \x01(\tR\x04note\x12,\n" +
+	"\x06action\x18\x90\x03 \x01(\v2\x13.tidegate.v1.ActionR\x06action\x12\x19\n" +
+	"\atargets\x18\x91\x03 \x03(\tR\atargets\"?\n" +
 	"\x14ListApprovalsRequest\x12'\n" +
 	"\x0finclude_decided\x18\x01 \x01(\bR\x0eincludeDecided\"w\n" +
 	"\x15ListApprovalsResponse\x123\n" +
@@ -966,55 +985,57 @@ var file_tidegate_v1_approval_proto_goTypes = []any{
 	(*BreakGlassRequest)(nil),     // 9: tidegate.v1.BreakGlassRequest
 	(*BreakGlassResponse)(nil),    // 10: tidegate.v1.BreakGlassResponse
 	(*timestamppb.Timestamp)(nil), // 11: google.protobuf.Timestamp
-	(*ReadInfo)(nil),              // 12: tidegate.v1.ReadInfo
-	(*Mitigation)(nil),            // 13: tidegate.v1.Mitigation
-	(*Verdict)(nil),               // 14: tidegate.v1.Verdict
-	(*Plan)(nil),                  // 15: tidegate.v1.Plan
-	(*Impact)(nil),                // 16: tidegate.v1.Impact
-	(*WriteInfo)(nil),             // 17: tidegate.v1.WriteInfo
-	(*Carrier)(nil),               // 18: tidegate.v1.Carrier
+	(*Action)(nil),                // 12: tidegate.v1.Action
+	(*ReadInfo)(nil),              // 13: tidegate.v1.ReadInfo
+	(*Mitigation)(nil),            // 14: tidegate.v1.Mitigation
+	(*Verdict)(nil),               // 15: tidegate.v1.Verdict
+	(*Plan)(nil),                  // 16: tidegate.v1.Plan
+	(*Impact)(nil),                // 17: tidegate.v1.Impact
+	(*WriteInfo)(nil),             // 18: tidegate.v1.WriteInfo
+	(*Carrier)(nil),               // 19: tidegate.v1.Carrier
 }
 var file_tidegate_v1_approval_proto_depIdxs = []int32{
 	11, // 0: tidegate.v1.Approval.at:type_name -> google.protobuf.Timestamp
 	11, // 1: tidegate.v1.Approval.until:type_name -> google.protobuf.Timestamp
 	11, // 2: tidegate.v1.Approval.decided_at:type_name -> google.protobuf.Timestamp
-	0,  // 3: tidegate.v1.ListApprovalsResponse.approvals:type_name -> tidegate.v1.Approval
-	12, // 4: tidegate.v1.ListApprovalsResponse.read:type_name -> tidegate.v1.ReadInfo
-	0,  // 5: tidegate.v1.GetApprovalResponse.approval:type_name -> tidegate.v1.Approval
-	13, // 6: tidegate.v1.GetApprovalResponse.mitigation:type_name -> tidegate.v1.Mitigation
-	14, // 7: tidegate.v1.GetApprovalResponse.verdict:type_name -> tidegate.v1.Verdict
-	13, // 8: tidegate.v1.GetApprovalResponse.after:type_name -> tidegate.v1.Mitigation
-	15, // 9: tidegate.v1.GetApprovalResponse.plan:type_name -> tidegate.v1.Plan
-	12, // 10: tidegate.v1.GetApprovalResponse.read:type_name -> tidegate.v1.ReadInfo
-	16, // 11: tidegate.v1.GetApprovalResponse.impact:type_name -> tidegate.v1.Impact
-	14, // 12: tidegate.v1.ApproveResponse.verdict:type_name -> tidegate.v1.Verdict
-	13, // 13: tidegate.v1.ApproveResponse.mitigation:type_name -> tidegate.v1.Mitigation
-	15, // 14: tidegate.v1.ApproveResponse.plan:type_name -> tidegate.v1.Plan
-	17, // 15: tidegate.v1.ApproveResponse.write:type_name -> tidegate.v1.WriteInfo
-	18, // 16: tidegate.v1.ApproveResponse.still_carried:type_name -> tidegate.v1.Carrier
-	14, // 17: tidegate.v1.RejectResponse.verdict:type_name -> tidegate.v1.Verdict
-	13, // 18: tidegate.v1.RejectResponse.mitigation:type_name -> tidegate.v1.Mitigation
-	17, // 19: tidegate.v1.RejectResponse.write:type_name -> tidegate.v1.WriteInfo
-	14, // 20: tidegate.v1.BreakGlassResponse.verdict:type_name -> tidegate.v1.Verdict
-	13, // 21: tidegate.v1.BreakGlassResponse.mitigation:type_name -> tidegate.v1.Mitigation
-	15, // 22: tidegate.v1.BreakGlassResponse.plan:type_name -> tidegate.v1.Plan
-	17, // 23: tidegate.v1.BreakGlassResponse.write:type_name -> tidegate.v1.WriteInfo
-	18, // 24: tidegate.v1.BreakGlassResponse.still_carried:type_name -> tidegate.v1.Carrier
-	1,  // 25: tidegate.v1.ApprovalService.ListApprovals:input_type -> tidegate.v1.ListApprovalsRequest
-	3,  // 26: tidegate.v1.ApprovalService.GetApproval:input_type -> tidegate.v1.GetApprovalRequest
-	5,  // 27: tidegate.v1.ApprovalService.Approve:input_type -> tidegate.v1.ApproveRequest
-	7,  // 28: tidegate.v1.ApprovalService.Reject:input_type -> tidegate.v1.RejectRequest
-	9,  // 29: tidegate.v1.ApprovalService.BreakGlass:input_type -> tidegate.v1.BreakGlassRequest
-	2,  // 30: tidegate.v1.ApprovalService.ListApprovals:output_type -> tidegate.v1.ListApprovalsResponse
-	4,  // 31: tidegate.v1.ApprovalService.GetApproval:output_type -> tidegate.v1.GetApprovalResponse
-	6,  // 32: tidegate.v1.ApprovalService.Approve:output_type -> tidegate.v1.ApproveResponse
-	8,  // 33: tidegate.v1.ApprovalService.Reject:output_type -> tidegate.v1.RejectResponse
-	10, // 34: tidegate.v1.ApprovalService.BreakGlass:output_type -> tidegate.v1.BreakGlassResponse
-	30, // [30:35] is the sub-list for method output_type
-	25, // [25:30] is the sub-list for method input_type
-	25, // [25:25] is the sub-list for extension type_name
-	25, // [25:25] is the sub-list for extension extendee
-	0,  // [0:25] is the sub-list for field type_name
+	12, // 3: tidegate.v1.Approval.action:type_name -> tidegate.v1.Action
+	0,  // 4: tidegate.v1.ListApprovalsResponse.approvals:type_name -> tidegate.v1.Approval
+	13, // 5: tidegate.v1.ListApprovalsResponse.read:type_name -> tidegate.v1.ReadInfo
+	0,  // 6: tidegate.v1.GetApprovalResponse.approval:type_name -> tidegate.v1.Approval
+	14, // 7: tidegate.v1.GetApprovalResponse.mitigation:type_name -> tidegate.v1.Mitigation
+	15, // 8: tidegate.v1.GetApprovalResponse.verdict:type_name -> tidegate.v1.Verdict
+	14, // 9: tidegate.v1.GetApprovalResponse.after:type_name -> tidegate.v1.Mitigation
+	16, // 10: tidegate.v1.GetApprovalResponse.plan:type_name -> tidegate.v1.Plan
+	13, // 11: tidegate.v1.GetApprovalResponse.read:type_name -> tidegate.v1.ReadInfo
+	17, // 12: tidegate.v1.GetApprovalResponse.impact:type_name -> tidegate.v1.Impact
+	15, // 13: tidegate.v1.ApproveResponse.verdict:type_name -> tidegate.v1.Verdict
+	14, // 14: tidegate.v1.ApproveResponse.mitigation:type_name -> tidegate.v1.Mitigation
+	16, // 15: tidegate.v1.ApproveResponse.plan:type_name -> tidegate.v1.Plan
+	18, // 16: tidegate.v1.ApproveResponse.write:type_name -> tidegate.v1.WriteInfo
+	19, // 17: tidegate.v1.ApproveResponse.still_carried:type_name -> tidegate.v1.Carrier
+	15, // 18: tidegate.v1.RejectResponse.verdict:type_name -> tidegate.v1.Verdict
+	14, // 19: tidegate.v1.RejectResponse.mitigation:type_name -> tidegate.v1.Mitigation
+	18, // 20: tidegate.v1.RejectResponse.write:type_name -> tidegate.v1.WriteInfo
+	15, // 21: tidegate.v1.BreakGlassResponse.verdict:type_name -> tidegate.v1.Verdict
+	14, // 22: tidegate.v1.BreakGlassResponse.mitigation:type_name -> tidegate.v1.Mitigation
+	16, // 23: tidegate.v1.BreakGlassResponse.plan:type_name -> tidegate.v1.Plan
+	18, // 24: tidegate.v1.BreakGlassResponse.write:type_name -> tidegate.v1.WriteInfo
+	19, // 25: tidegate.v1.BreakGlassResponse.still_carried:type_name -> tidegate.v1.Carrier
+	1,  // 26: tidegate.v1.ApprovalService.ListApprovals:input_type -> tidegate.v1.ListApprovalsRequest
+	3,  // 27: tidegate.v1.ApprovalService.GetApproval:input_type -> tidegate.v1.GetApprovalRequest
+	5,  // 28: tidegate.v1.ApprovalService.Approve:input_type -> tidegate.v1.ApproveRequest
+	7,  // 29: tidegate.v1.ApprovalService.Reject:input_type -> tidegate.v1.RejectRequest
+	9,  // 30: tidegate.v1.ApprovalService.BreakGlass:input_type -> tidegate.v1.BreakGlassRequest
+	2,  // 31: tidegate.v1.ApprovalService.ListApprovals:output_type -> tidegate.v1.ListApprovalsResponse
+	4,  // 32: tidegate.v1.ApprovalService.GetApproval:output_type -> tidegate.v1.GetApprovalResponse
+	6,  // 33: tidegate.v1.ApprovalService.Approve:output_type -> tidegate.v1.ApproveResponse
+	8,  // 34: tidegate.v1.ApprovalService.Reject:output_type -> tidegate.v1.RejectResponse
+	10, // 35: tidegate.v1.ApprovalService.BreakGlass:output_type -> tidegate.v1.BreakGlassResponse
+	31, // [31:36] is the sub-list for method output_type
+	26, // [26:31] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_approval_proto_init() }

@@ -113,7 +113,10 @@ type AuditRecord struct {
 	Differences []string `protobuf:"bytes,14,rep,name=differences,proto3" json:"differences,omitempty"`
 	// The objects, and any incident that the record marks, with their customers and targets. Like
 	// outcome, the node adds them from its current state, and they are not an input of the hash.
-	Subjects      []*AuditSubject `protobuf:"bytes,15,rep,name=subjects,proto3" json:"subjects,omitempty"`
+	Subjects []*AuditSubject `protobuf:"bytes,15,rep,name=subjects,proto3" json:"subjects,omitempty"`
+	// What the record did to an incident, such as "marked as not an attack". It is empty for other
+	// records, and is not an input of the hash.
+	Note          string `protobuf:"bytes,400,opt,name=note,proto3" json:"note,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -251,6 +254,13 @@ func (x *AuditRecord) GetSubjects() []*AuditSubject {
 		return x.Subjects
 	}
 	return nil
+}
+
+func (x *AuditRecord) GetNote() string {
+	if x != nil {
+		return x.Note
+	}
+	return ""
 }
 
 // AuditSubject describes an object of an audit record.
@@ -747,7 +757,7 @@ var File_tidegate_v1_audit_proto protoreflect.FileDescriptor
 
 const file_tidegate_v1_audit_proto_rawDesc = "" +
 	"\n" +
-	"\x17tidegate/v1/audit.proto\x12\vtidegate.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1ctidegate/v1/mitigation.proto\"\xbd\x03\n" +
+	"\x17tidegate/v1/audit.proto\x12\vtidegate.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1ctidegate/v1/mitigation.proto\"\xd2\x03\n" +
 	"\vAuditRecord\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12*\n" +
@@ -765,7 +775,8 @@ const file_tidegate_v1_audit_proto_rawDesc = "" +
 	"\x04hash\x18\f \x01(\tR\x04hash\x12\x18\n" +
 	"\aoutcome\x18\r \x01(\tR\aoutcome\x12 \n" +
 	"\vdifferences\x18\x0e \x03(\tR\vdifferences\x125\n" +
-	"\bsubjects\x18\x0f \x03(\v2\x19.tidegate.v1.AuditSubjectR\bsubjects\"\xb4\x01\n" +
+	"\bsubjects\x18\x0f \x03(\v2\x19.tidegate.v1.AuditSubjectR\bsubjects\x12\x13\n" +
+	"\x04note\x18\x90\x03 \x01(\tR\x04note\"\xb4\x01\n" +
 	"\fAuditSubject\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +

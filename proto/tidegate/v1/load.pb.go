@@ -294,9 +294,11 @@ type Diagnosis struct {
 	// The result of each check. Customers get none for the transit circuits.
 	Findings []*Finding `protobuf:"bytes,4,rep,name=findings,proto3" json:"findings,omitempty"`
 	// The incident, the mitigation and the upstream that the verdict refers to. Each may be empty.
-	Incident      string `protobuf:"bytes,5,opt,name=incident,proto3" json:"incident,omitempty"`
-	Mitigation    string `protobuf:"bytes,6,opt,name=mitigation,proto3" json:"mitigation,omitempty"`
-	Upstream      string `protobuf:"bytes,7,opt,name=upstream,proto3" json:"upstream,omitempty"`
+	Incident   string `protobuf:"bytes,5,opt,name=incident,proto3" json:"incident,omitempty"`
+	Mitigation string `protobuf:"bytes,6,opt,name=mitigation,proto3" json:"mitigation,omitempty"`
+	Upstream   string `protobuf:"bytes,7,opt,name=upstream,proto3" json:"upstream,omitempty"`
+	// The CLI command with which advice ends, or empty if there is none.
+	Command       string `protobuf:"bytes,400,opt,name=command,proto3" json:"command,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -376,6 +378,13 @@ func (x *Diagnosis) GetMitigation() string {
 func (x *Diagnosis) GetUpstream() string {
 	if x != nil {
 		return x.Upstream
+	}
+	return ""
+}
+
+func (x *Diagnosis) GetCommand() string {
+	if x != nil {
+		return x.Command
 	}
 	return ""
 }
@@ -684,7 +693,7 @@ const file_tidegate_v1_load_proto_rawDesc = "" +
 	"\x10_bits_per_secondB\x15\n" +
 	"\x13_packets_per_secondB\x18\n" +
 	"\x16_usual_bits_per_secondB\x1c\n" +
-	"\x1a_delivered_bits_per_second\"\xdd\x01\n" +
+	"\x1a_delivered_bits_per_second\"\xf8\x01\n" +
 	"\tDiagnosis\x12\x14\n" +
 	"\x05cause\x18\x01 \x01(\tR\x05cause\x12\x18\n" +
 	"\averdict\x18\x02 \x01(\tR\averdict\x12\x16\n" +
@@ -694,7 +703,8 @@ const file_tidegate_v1_load_proto_rawDesc = "" +
 	"\n" +
 	"mitigation\x18\x06 \x01(\tR\n" +
 	"mitigation\x12\x1a\n" +
-	"\bupstream\x18\a \x01(\tR\bupstream\"M\n" +
+	"\bupstream\x18\a \x01(\tR\bupstream\x12\x19\n" +
+	"\acommand\x18\x90\x03 \x01(\tR\acommand\"M\n" +
 	"\aFinding\x12\x18\n" +
 	"\asubject\x18\x01 \x01(\tR\asubject\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\x12\n" +

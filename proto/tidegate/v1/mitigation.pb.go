@@ -1017,7 +1017,16 @@ type Mitigation struct {
 	// Why it is not diverted to its scrubber, and what applies instead: the action, or nothing if there are no rules. Empty otherwise.
 	ScrubberFallback string `protobuf:"bytes,250,opt,name=scrubber_fallback,json=scrubberFallback,proto3" json:"scrubber_fallback,omitempty"`
 	// An operator withdrew it because its traffic was legitimate.
-	FalseAlarm    bool `protobuf:"varint,260,opt,name=false_alarm,json=falseAlarm,proto3" json:"false_alarm,omitempty"`
+	FalseAlarm bool `protobuf:"varint,260,opt,name=false_alarm,json=falseAlarm,proto3" json:"false_alarm,omitempty"`
+	// The destinations that receive no traffic at all while the rules are announced.
+	Offline []string `protobuf:"bytes,400,rep,name=offline,proto3" json:"offline,omitempty"`
+	// The distinct matches of the rules, without their destinations. It is empty if a rule matches
+	// all packets to its destination.
+	Matches []string `protobuf:"bytes,401,rep,name=matches,proto3" json:"matches,omitempty"`
+	// One entry for each rule if several rules share the rate limit of action, and otherwise empty.
+	RateShares []*RateShare `protobuf:"bytes,402,rep,name=rate_shares,json=rateShares,proto3" json:"rate_shares,omitempty"`
+	// True if a customer requested the mitigation, or if an operator did without naming an attack.
+	OnRequest     bool `protobuf:"varint,403,opt,name=on_request,json=onRequest,proto3" json:"on_request,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1465,6 +1474,89 @@ func (x *Mitigation) GetFalseAlarm() bool {
 	return false
 }
 
+func (x *Mitigation) GetOffline() []string {
+	if x != nil {
+		return x.Offline
+	}
+	return nil
+}
+
+func (x *Mitigation) GetMatches() []string {
+	if x != nil {
+		return x.Matches
+	}
+	return nil
+}
+
+func (x *Mitigation) GetRateShares() []*RateShare {
+	if x != nil {
+		return x.RateShares
+	}
+	return nil
+}
+
+func (x *Mitigation) GetOnRequest() bool {
+	if x != nil {
+		return x.OnRequest
+	}
+	return false
+}
+
+// RateShare is one rule's part of the rate limit of its mitigation.
+type RateShare struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The rule's match, including its destination.
+	Match string `protobuf:"bytes,1,opt,name=match,proto3" json:"match,omitempty"`
+	// The rule's own limit, with its unit.
+	Rate          string `protobuf:"bytes,2,opt,name=rate,proto3" json:"rate,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RateShare) Reset() {
+	*x = RateShare{}
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RateShare) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RateShare) ProtoMessage() {}
+
+func (x *RateShare) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RateShare.ProtoReflect.Descriptor instead.
+func (*RateShare) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *RateShare) GetMatch() string {
+	if x != nil {
+		return x.Match
+	}
+	return ""
+}
+
+func (x *RateShare) GetRate() string {
+	if x != nil {
+		return x.Rate
+	}
+	return ""
+}
+
 // Freeze says that nothing starts by itself.
 type Freeze struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -1479,7 +1571,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[11]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1491,7 +1583,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[11]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1504,7 +1596,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{11}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Freeze) GetBy() string {
@@ -1549,7 +1641,7 @@ type Collateral struct {
 
 func (x *Collateral) Reset() {
 	*x = Collateral{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[12]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1561,7 +1653,7 @@ func (x *Collateral) String() string {
 func (*Collateral) ProtoMessage() {}
 
 func (x *Collateral) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[12]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1574,7 +1666,7 @@ func (x *Collateral) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Collateral.ProtoReflect.Descriptor instead.
 func (*Collateral) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{12}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Collateral) GetReported() []string {
@@ -1616,7 +1708,7 @@ type Awaiting struct {
 
 func (x *Awaiting) Reset() {
 	*x = Awaiting{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[13]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1628,7 +1720,7 @@ func (x *Awaiting) String() string {
 func (*Awaiting) ProtoMessage() {}
 
 func (x *Awaiting) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[13]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1641,7 +1733,7 @@ func (x *Awaiting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Awaiting.ProtoReflect.Descriptor instead.
 func (*Awaiting) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{13}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Awaiting) GetKind() string {
@@ -1697,7 +1789,7 @@ type NearMiss struct {
 
 func (x *NearMiss) Reset() {
 	*x = NearMiss{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[14]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1709,7 +1801,7 @@ func (x *NearMiss) String() string {
 func (*NearMiss) ProtoMessage() {}
 
 func (x *NearMiss) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[14]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1722,7 +1814,7 @@ func (x *NearMiss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NearMiss.ProtoReflect.Descriptor instead.
 func (*NearMiss) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{14}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *NearMiss) GetPolicy() string {
@@ -1756,7 +1848,7 @@ type Price struct {
 
 func (x *Price) Reset() {
 	*x = Price{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[15]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1768,7 +1860,7 @@ func (x *Price) String() string {
 func (*Price) ProtoMessage() {}
 
 func (x *Price) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[15]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1781,7 +1873,7 @@ func (x *Price) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Price.ProtoReflect.Descriptor instead.
 func (*Price) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{15}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Price) GetProfile() string {
@@ -1836,7 +1928,7 @@ type RouterRoom struct {
 
 func (x *RouterRoom) Reset() {
 	*x = RouterRoom{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[16]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1848,7 +1940,7 @@ func (x *RouterRoom) String() string {
 func (*RouterRoom) ProtoMessage() {}
 
 func (x *RouterRoom) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[16]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1861,7 +1953,7 @@ func (x *RouterRoom) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterRoom.ProtoReflect.Descriptor instead.
 func (*RouterRoom) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{16}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RouterRoom) GetRouter() string {
@@ -1931,7 +2023,7 @@ type StartRequest struct {
 
 func (x *StartRequest) Reset() {
 	*x = StartRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[17]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1943,7 +2035,7 @@ func (x *StartRequest) String() string {
 func (*StartRequest) ProtoMessage() {}
 
 func (x *StartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[17]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1956,7 +2048,7 @@ func (x *StartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRequest.ProtoReflect.Descriptor instead.
 func (*StartRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{17}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *StartRequest) GetRequestId() string {
@@ -2035,7 +2127,7 @@ type StartResponse struct {
 
 func (x *StartResponse) Reset() {
 	*x = StartResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[18]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2047,7 +2139,7 @@ func (x *StartResponse) String() string {
 func (*StartResponse) ProtoMessage() {}
 
 func (x *StartResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[18]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2060,7 +2152,7 @@ func (x *StartResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartResponse.ProtoReflect.Descriptor instead.
 func (*StartResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{18}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *StartResponse) GetVerdict() *Verdict {
@@ -2104,7 +2196,7 @@ type PreviewRequest struct {
 
 func (x *PreviewRequest) Reset() {
 	*x = PreviewRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[19]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2116,7 +2208,7 @@ func (x *PreviewRequest) String() string {
 func (*PreviewRequest) ProtoMessage() {}
 
 func (x *PreviewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[19]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2129,7 +2221,7 @@ func (x *PreviewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewRequest.ProtoReflect.Descriptor instead.
 func (*PreviewRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{19}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PreviewRequest) GetStart() *StartRequest {
@@ -2166,7 +2258,7 @@ type PreviewResponse struct {
 
 func (x *PreviewResponse) Reset() {
 	*x = PreviewResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[20]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2178,7 +2270,7 @@ func (x *PreviewResponse) String() string {
 func (*PreviewResponse) ProtoMessage() {}
 
 func (x *PreviewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[20]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2191,7 +2283,7 @@ func (x *PreviewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewResponse.ProtoReflect.Descriptor instead.
 func (*PreviewResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{20}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PreviewResponse) GetVerdict() *Verdict {
@@ -2238,7 +2330,7 @@ type SuggestRequest struct {
 
 func (x *SuggestRequest) Reset() {
 	*x = SuggestRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[21]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2250,7 +2342,7 @@ func (x *SuggestRequest) String() string {
 func (*SuggestRequest) ProtoMessage() {}
 
 func (x *SuggestRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[21]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2263,7 +2355,7 @@ func (x *SuggestRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuggestRequest.ProtoReflect.Descriptor instead.
 func (*SuggestRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{21}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *SuggestRequest) GetTargets() []string {
@@ -2325,7 +2417,7 @@ type SuggestResponse struct {
 
 func (x *SuggestResponse) Reset() {
 	*x = SuggestResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[22]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2337,7 +2429,7 @@ func (x *SuggestResponse) String() string {
 func (*SuggestResponse) ProtoMessage() {}
 
 func (x *SuggestResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[22]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2350,7 +2442,7 @@ func (x *SuggestResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuggestResponse.ProtoReflect.Descriptor instead.
 func (*SuggestResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{22}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SuggestResponse) GetSuggestion() *Suggestion {
@@ -2459,7 +2551,7 @@ type LinkSuggestion struct {
 
 func (x *LinkSuggestion) Reset() {
 	*x = LinkSuggestion{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[23]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2471,7 +2563,7 @@ func (x *LinkSuggestion) String() string {
 func (*LinkSuggestion) ProtoMessage() {}
 
 func (x *LinkSuggestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[23]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2484,7 +2576,7 @@ func (x *LinkSuggestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkSuggestion.ProtoReflect.Descriptor instead.
 func (*LinkSuggestion) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{23}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *LinkSuggestion) GetLink() string {
@@ -2535,7 +2627,7 @@ type AccessList struct {
 
 func (x *AccessList) Reset() {
 	*x = AccessList{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[24]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2547,7 +2639,7 @@ func (x *AccessList) String() string {
 func (*AccessList) ProtoMessage() {}
 
 func (x *AccessList) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[24]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2560,7 +2652,7 @@ func (x *AccessList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessList.ProtoReflect.Descriptor instead.
 func (*AccessList) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{24}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *AccessList) GetFormat() string {
@@ -2605,7 +2697,7 @@ type Suggestion struct {
 
 func (x *Suggestion) Reset() {
 	*x = Suggestion{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[25]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2617,7 +2709,7 @@ func (x *Suggestion) String() string {
 func (*Suggestion) ProtoMessage() {}
 
 func (x *Suggestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[25]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2630,7 +2722,7 @@ func (x *Suggestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suggestion.ProtoReflect.Descriptor instead.
 func (*Suggestion) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{25}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Suggestion) GetVerdict() string {
@@ -2743,7 +2835,7 @@ type SuggestedOption struct {
 
 func (x *SuggestedOption) Reset() {
 	*x = SuggestedOption{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[26]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2755,7 +2847,7 @@ func (x *SuggestedOption) String() string {
 func (*SuggestedOption) ProtoMessage() {}
 
 func (x *SuggestedOption) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[26]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2768,7 +2860,7 @@ func (x *SuggestedOption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuggestedOption.ProtoReflect.Descriptor instead.
 func (*SuggestedOption) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{26}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *SuggestedOption) GetMatches() []string {
@@ -2830,7 +2922,7 @@ type SuggestedRule struct {
 
 func (x *SuggestedRule) Reset() {
 	*x = SuggestedRule{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[27]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2842,7 +2934,7 @@ func (x *SuggestedRule) String() string {
 func (*SuggestedRule) ProtoMessage() {}
 
 func (x *SuggestedRule) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[27]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2855,7 +2947,7 @@ func (x *SuggestedRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuggestedRule.ProtoReflect.Descriptor instead.
 func (*SuggestedRule) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{27}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *SuggestedRule) GetMatches() []string {
@@ -2904,7 +2996,7 @@ type GetRequest struct {
 
 func (x *GetRequest) Reset() {
 	*x = GetRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[28]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2916,7 +3008,7 @@ func (x *GetRequest) String() string {
 func (*GetRequest) ProtoMessage() {}
 
 func (x *GetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[28]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2929,7 +3021,7 @@ func (x *GetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRequest.ProtoReflect.Descriptor instead.
 func (*GetRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{28}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *GetRequest) GetId() string {
@@ -2957,7 +3049,7 @@ type GetResponse struct {
 
 func (x *GetResponse) Reset() {
 	*x = GetResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[29]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2969,7 +3061,7 @@ func (x *GetResponse) String() string {
 func (*GetResponse) ProtoMessage() {}
 
 func (x *GetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[29]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2982,7 +3074,7 @@ func (x *GetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResponse.ProtoReflect.Descriptor instead.
 func (*GetResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{29}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *GetResponse) GetMitigation() *Mitigation {
@@ -3026,7 +3118,7 @@ type ListRequest struct {
 
 func (x *ListRequest) Reset() {
 	*x = ListRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[30]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3038,7 +3130,7 @@ func (x *ListRequest) String() string {
 func (*ListRequest) ProtoMessage() {}
 
 func (x *ListRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[30]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3051,7 +3143,7 @@ func (x *ListRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRequest.ProtoReflect.Descriptor instead.
 func (*ListRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{30}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ListRequest) GetCustomer() string {
@@ -3114,7 +3206,7 @@ type ListResponse struct {
 
 func (x *ListResponse) Reset() {
 	*x = ListResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[31]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3126,7 +3218,7 @@ func (x *ListResponse) String() string {
 func (*ListResponse) ProtoMessage() {}
 
 func (x *ListResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[31]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3139,7 +3231,7 @@ func (x *ListResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListResponse.ProtoReflect.Descriptor instead.
 func (*ListResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{31}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ListResponse) GetMitigations() []*Mitigation {
@@ -3204,7 +3296,7 @@ type MergedCoverage struct {
 
 func (x *MergedCoverage) Reset() {
 	*x = MergedCoverage{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[32]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3216,7 +3308,7 @@ func (x *MergedCoverage) String() string {
 func (*MergedCoverage) ProtoMessage() {}
 
 func (x *MergedCoverage) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[32]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3229,7 +3321,7 @@ func (x *MergedCoverage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergedCoverage.ProtoReflect.Descriptor instead.
 func (*MergedCoverage) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{32}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *MergedCoverage) GetMatch() string {
@@ -3276,7 +3368,7 @@ type WatchRequest struct {
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[33]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3288,7 +3380,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[33]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3301,7 +3393,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{33}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *WatchRequest) GetCustomer() string {
@@ -3321,7 +3413,7 @@ type WatchResponse struct {
 
 func (x *WatchResponse) Reset() {
 	*x = WatchResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[34]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3333,7 +3425,7 @@ func (x *WatchResponse) String() string {
 func (*WatchResponse) ProtoMessage() {}
 
 func (x *WatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[34]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3346,7 +3438,7 @@ func (x *WatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchResponse.ProtoReflect.Descriptor instead.
 func (*WatchResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{34}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *WatchResponse) GetMitigation() *Mitigation {
@@ -3380,7 +3472,7 @@ type ExtendRequest struct {
 
 func (x *ExtendRequest) Reset() {
 	*x = ExtendRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[35]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3392,7 +3484,7 @@ func (x *ExtendRequest) String() string {
 func (*ExtendRequest) ProtoMessage() {}
 
 func (x *ExtendRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[35]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3405,7 +3497,7 @@ func (x *ExtendRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtendRequest.ProtoReflect.Descriptor instead.
 func (*ExtendRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{35}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ExtendRequest) GetRequestId() string {
@@ -3466,7 +3558,7 @@ type ExtendResponse struct {
 
 func (x *ExtendResponse) Reset() {
 	*x = ExtendResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[36]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3478,7 +3570,7 @@ func (x *ExtendResponse) String() string {
 func (*ExtendResponse) ProtoMessage() {}
 
 func (x *ExtendResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[36]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3491,7 +3583,7 @@ func (x *ExtendResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtendResponse.ProtoReflect.Descriptor instead.
 func (*ExtendResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{36}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ExtendResponse) GetMitigation() *Mitigation {
@@ -3551,7 +3643,7 @@ type ChangeRequest struct {
 
 func (x *ChangeRequest) Reset() {
 	*x = ChangeRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[37]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3563,7 +3655,7 @@ func (x *ChangeRequest) String() string {
 func (*ChangeRequest) ProtoMessage() {}
 
 func (x *ChangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[37]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3576,7 +3668,7 @@ func (x *ChangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRequest.ProtoReflect.Descriptor instead.
 func (*ChangeRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{37}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ChangeRequest) GetRequestId() string {
@@ -3656,7 +3748,7 @@ type ChangeResponse struct {
 
 func (x *ChangeResponse) Reset() {
 	*x = ChangeResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[38]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3668,7 +3760,7 @@ func (x *ChangeResponse) String() string {
 func (*ChangeResponse) ProtoMessage() {}
 
 func (x *ChangeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[38]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3681,7 +3773,7 @@ func (x *ChangeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeResponse.ProtoReflect.Descriptor instead.
 func (*ChangeResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{38}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ChangeResponse) GetVerdict() *Verdict {
@@ -3727,7 +3819,7 @@ type WithdrawRequest struct {
 
 func (x *WithdrawRequest) Reset() {
 	*x = WithdrawRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[39]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3739,7 +3831,7 @@ func (x *WithdrawRequest) String() string {
 func (*WithdrawRequest) ProtoMessage() {}
 
 func (x *WithdrawRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[39]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3752,7 +3844,7 @@ func (x *WithdrawRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WithdrawRequest.ProtoReflect.Descriptor instead.
 func (*WithdrawRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{39}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *WithdrawRequest) GetRequestId() string {
@@ -3818,7 +3910,7 @@ type Exception struct {
 
 func (x *Exception) Reset() {
 	*x = Exception{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[40]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3830,7 +3922,7 @@ func (x *Exception) String() string {
 func (*Exception) ProtoMessage() {}
 
 func (x *Exception) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[40]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3843,7 +3935,7 @@ func (x *Exception) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exception.ProtoReflect.Descriptor instead.
 func (*Exception) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{40}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Exception) GetId() string {
@@ -3938,7 +4030,7 @@ type ListExceptionsRequest struct {
 
 func (x *ListExceptionsRequest) Reset() {
 	*x = ListExceptionsRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[41]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3950,7 +4042,7 @@ func (x *ListExceptionsRequest) String() string {
 func (*ListExceptionsRequest) ProtoMessage() {}
 
 func (x *ListExceptionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[41]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3963,7 +4055,7 @@ func (x *ListExceptionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListExceptionsRequest.ProtoReflect.Descriptor instead.
 func (*ListExceptionsRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{41}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{42}
 }
 
 type ListExceptionsResponse struct {
@@ -3976,7 +4068,7 @@ type ListExceptionsResponse struct {
 
 func (x *ListExceptionsResponse) Reset() {
 	*x = ListExceptionsResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[42]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3988,7 +4080,7 @@ func (x *ListExceptionsResponse) String() string {
 func (*ListExceptionsResponse) ProtoMessage() {}
 
 func (x *ListExceptionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[42]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4001,7 +4093,7 @@ func (x *ListExceptionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListExceptionsResponse.ProtoReflect.Descriptor instead.
 func (*ListExceptionsResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{42}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ListExceptionsResponse) GetExceptions() []*Exception {
@@ -4029,7 +4121,7 @@ type RemoveExceptionRequest struct {
 
 func (x *RemoveExceptionRequest) Reset() {
 	*x = RemoveExceptionRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[43]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4041,7 +4133,7 @@ func (x *RemoveExceptionRequest) String() string {
 func (*RemoveExceptionRequest) ProtoMessage() {}
 
 func (x *RemoveExceptionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[43]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4054,7 +4146,7 @@ func (x *RemoveExceptionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveExceptionRequest.ProtoReflect.Descriptor instead.
 func (*RemoveExceptionRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{43}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RemoveExceptionRequest) GetRequestId() string {
@@ -4088,7 +4180,7 @@ type RemoveExceptionResponse struct {
 
 func (x *RemoveExceptionResponse) Reset() {
 	*x = RemoveExceptionResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[44]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4100,7 +4192,7 @@ func (x *RemoveExceptionResponse) String() string {
 func (*RemoveExceptionResponse) ProtoMessage() {}
 
 func (x *RemoveExceptionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[44]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4113,7 +4205,7 @@ func (x *RemoveExceptionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveExceptionResponse.ProtoReflect.Descriptor instead.
 func (*RemoveExceptionResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{44}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *RemoveExceptionResponse) GetWrite() *WriteInfo {
@@ -4151,7 +4243,7 @@ type WithdrawResponse struct {
 
 func (x *WithdrawResponse) Reset() {
 	*x = WithdrawResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[45]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4163,7 +4255,7 @@ func (x *WithdrawResponse) String() string {
 func (*WithdrawResponse) ProtoMessage() {}
 
 func (x *WithdrawResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[45]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4176,7 +4268,7 @@ func (x *WithdrawResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WithdrawResponse.ProtoReflect.Descriptor instead.
 func (*WithdrawResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{45}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *WithdrawResponse) GetMitigation() *Mitigation {
@@ -4244,7 +4336,7 @@ type Carrier struct {
 
 func (x *Carrier) Reset() {
 	*x = Carrier{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[46]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4256,7 +4348,7 @@ func (x *Carrier) String() string {
 func (*Carrier) ProtoMessage() {}
 
 func (x *Carrier) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[46]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4269,7 +4361,7 @@ func (x *Carrier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Carrier.ProtoReflect.Descriptor instead.
 func (*Carrier) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{46}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Carrier) GetNode() string {
@@ -4318,7 +4410,7 @@ type WithdrawAllRequest struct {
 
 func (x *WithdrawAllRequest) Reset() {
 	*x = WithdrawAllRequest{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[47]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4330,7 +4422,7 @@ func (x *WithdrawAllRequest) String() string {
 func (*WithdrawAllRequest) ProtoMessage() {}
 
 func (x *WithdrawAllRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[47]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4343,7 +4435,7 @@ func (x *WithdrawAllRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WithdrawAllRequest.ProtoReflect.Descriptor instead.
 func (*WithdrawAllRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{47}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *WithdrawAllRequest) GetRequestId() string {
@@ -4407,7 +4499,7 @@ type WithdrawAllResponse struct {
 
 func (x *WithdrawAllResponse) Reset() {
 	*x = WithdrawAllResponse{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[48]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4419,7 +4511,7 @@ func (x *WithdrawAllResponse) String() string {
 func (*WithdrawAllResponse) ProtoMessage() {}
 
 func (x *WithdrawAllResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[48]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4432,7 +4524,7 @@ func (x *WithdrawAllResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WithdrawAllResponse.ProtoReflect.Descriptor instead.
 func (*WithdrawAllResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{48}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *WithdrawAllResponse) GetIds() []string {
@@ -4526,7 +4618,7 @@ type Impact struct {
 
 func (x *Impact) Reset() {
 	*x = Impact{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[49]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4538,7 +4630,7 @@ func (x *Impact) String() string {
 func (*Impact) ProtoMessage() {}
 
 func (x *Impact) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[49]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4551,7 +4643,7 @@ func (x *Impact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Impact.ProtoReflect.Descriptor instead.
 func (*Impact) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{49}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Impact) GetUnknown() string {
@@ -4713,7 +4805,7 @@ type Delivery struct {
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[50]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4725,7 +4817,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[50]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4738,7 +4830,7 @@ func (x *Delivery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delivery.ProtoReflect.Descriptor instead.
 func (*Delivery) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{50}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Delivery) GetService() string {
@@ -4794,7 +4886,7 @@ type Interval struct {
 
 func (x *Interval) Reset() {
 	*x = Interval{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[51]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4806,7 +4898,7 @@ func (x *Interval) String() string {
 func (*Interval) ProtoMessage() {}
 
 func (x *Interval) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[51]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4819,7 +4911,7 @@ func (x *Interval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Interval.ProtoReflect.Descriptor instead.
 func (*Interval) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{51}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Interval) GetLow() float64 {
@@ -4851,7 +4943,7 @@ type TakenService struct {
 
 func (x *TakenService) Reset() {
 	*x = TakenService{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[52]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4863,7 +4955,7 @@ func (x *TakenService) String() string {
 func (*TakenService) ProtoMessage() {}
 
 func (x *TakenService) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[52]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4876,7 +4968,7 @@ func (x *TakenService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakenService.ProtoReflect.Descriptor instead.
 func (*TakenService) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{52}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *TakenService) GetDestination() string {
@@ -4922,7 +5014,7 @@ type CustomerPort struct {
 
 func (x *CustomerPort) Reset() {
 	*x = CustomerPort{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[53]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4934,7 +5026,7 @@ func (x *CustomerPort) String() string {
 func (*CustomerPort) ProtoMessage() {}
 
 func (x *CustomerPort) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[53]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4947,7 +5039,7 @@ func (x *CustomerPort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CustomerPort.ProtoReflect.Descriptor instead.
 func (*CustomerPort) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{53}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *CustomerPort) GetSflow() string {
@@ -4987,7 +5079,7 @@ type DetectionSettings struct {
 
 func (x *DetectionSettings) Reset() {
 	*x = DetectionSettings{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[54]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4999,7 +5091,7 @@ func (x *DetectionSettings) String() string {
 func (*DetectionSettings) ProtoMessage() {}
 
 func (x *DetectionSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[54]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5012,7 +5104,7 @@ func (x *DetectionSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DetectionSettings.ProtoReflect.Descriptor instead.
 func (*DetectionSettings) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{54}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *DetectionSettings) GetMode() string {
@@ -5065,7 +5157,7 @@ type Profile struct {
 
 func (x *Profile) Reset() {
 	*x = Profile{}
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[55]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5077,7 +5169,7 @@ func (x *Profile) String() string {
 func (*Profile) ProtoMessage() {}
 
 func (x *Profile) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_mitigation_proto_msgTypes[55]
+	mi := &file_tidegate_v1_mitigation_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5090,7 +5182,7 @@ func (x *Profile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Profile.ProtoReflect.Descriptor instead.
 func (*Profile) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{55}
+	return file_tidegate_v1_mitigation_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Profile) GetName() string {
@@ -5222,7 +5314,7 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\x04what\x18\x03 \x01(\tR\x04what\x12\x0e\n" +
 	"\x02by\x18\x04 \x01(\tR\x02by\x12\x12\n" +
 	"\x04code\x18\x05 \x01(\tR\x04code\x12\x12\n" +
-	"\x04text\x18\x06 \x01(\tR\x04text\"\xe9\x10\n" +
+	"\x04text\x18\x06 \x01(\tR\x04text\"\xf9\x11\n" +
 	"\n" +
 	"Mitigation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
@@ -5300,7 +5392,16 @@ const file_tidegate_v1_mitigation_proto_rawDesc = "" +
 	"\frouter_count\x18\xf0\x01 \x01(\rR\vrouterCount\x12,\n" +
 	"\x11scrubber_fallback\x18\xfa\x01 \x01(\tR\x10scrubberFallback\x12 \n" +
 	"\vfalse_alarm\x18\x84\x02 \x01(\bR\n" +
-	"falseAlarm\"\x94\x01\n" +
+	"falseAlarm\x12\x19\n" +
+	"\aoffline\x18\x90\x03 \x03(\tR\aoffline\x12\x19\n" +
+	"\amatches\x18\x91\x03 \x03(\tR\amatches\x128\n" +
+	"\vrate_shares\x18\x92\x03 \x03(\v2\x16.tidegate.v1.RateShareR\n" +
+	"rateShares\x12\x1e\n" +
+	"\n" +
+	"on_request\x18\x93\x03 \x01(\bR\tonRequest\"5\n" +
+	"\tRateShare\x12\x14\n" +
+	"\x05match\x18\x01 \x01(\tR\x05match\x12\x12\n" +
+	"\x04rate\x18\x02 \x01(\tR\x04rate\"\x94\x01\n" +
 	"\x06Freeze\x12\x0e\n" +
 	"\x02by\x18\x01 \x01(\tR\x02by\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x120\n" +
@@ -5673,7 +5774,7 @@ func file_tidegate_v1_mitigation_proto_rawDescGZIP() []byte {
 }
 
 var file_tidegate_v1_mitigation_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tidegate_v1_mitigation_proto_msgTypes = make([]protoimpl.MessageInfo, 56)
+var file_tidegate_v1_mitigation_proto_msgTypes = make([]protoimpl.MessageInfo, 57)
 var file_tidegate_v1_mitigation_proto_goTypes = []any{
 	(VerdictKind)(0),                // 0: tidegate.v1.VerdictKind
 	(*ReadInfo)(nil),                // 1: tidegate.v1.ReadInfo
@@ -5687,200 +5788,202 @@ var file_tidegate_v1_mitigation_proto_goTypes = []any{
 	(*Step)(nil),                    // 9: tidegate.v1.Step
 	(*Event)(nil),                   // 10: tidegate.v1.Event
 	(*Mitigation)(nil),              // 11: tidegate.v1.Mitigation
-	(*Freeze)(nil),                  // 12: tidegate.v1.Freeze
-	(*Collateral)(nil),              // 13: tidegate.v1.Collateral
-	(*Awaiting)(nil),                // 14: tidegate.v1.Awaiting
-	(*NearMiss)(nil),                // 15: tidegate.v1.NearMiss
-	(*Price)(nil),                   // 16: tidegate.v1.Price
-	(*RouterRoom)(nil),              // 17: tidegate.v1.RouterRoom
-	(*StartRequest)(nil),            // 18: tidegate.v1.StartRequest
-	(*StartResponse)(nil),           // 19: tidegate.v1.StartResponse
-	(*PreviewRequest)(nil),          // 20: tidegate.v1.PreviewRequest
-	(*PreviewResponse)(nil),         // 21: tidegate.v1.PreviewResponse
-	(*SuggestRequest)(nil),          // 22: tidegate.v1.SuggestRequest
-	(*SuggestResponse)(nil),         // 23: tidegate.v1.SuggestResponse
-	(*LinkSuggestion)(nil),          // 24: tidegate.v1.LinkSuggestion
-	(*AccessList)(nil),              // 25: tidegate.v1.AccessList
-	(*Suggestion)(nil),              // 26: tidegate.v1.Suggestion
-	(*SuggestedOption)(nil),         // 27: tidegate.v1.SuggestedOption
-	(*SuggestedRule)(nil),           // 28: tidegate.v1.SuggestedRule
-	(*GetRequest)(nil),              // 29: tidegate.v1.GetRequest
-	(*GetResponse)(nil),             // 30: tidegate.v1.GetResponse
-	(*ListRequest)(nil),             // 31: tidegate.v1.ListRequest
-	(*ListResponse)(nil),            // 32: tidegate.v1.ListResponse
-	(*MergedCoverage)(nil),          // 33: tidegate.v1.MergedCoverage
-	(*WatchRequest)(nil),            // 34: tidegate.v1.WatchRequest
-	(*WatchResponse)(nil),           // 35: tidegate.v1.WatchResponse
-	(*ExtendRequest)(nil),           // 36: tidegate.v1.ExtendRequest
-	(*ExtendResponse)(nil),          // 37: tidegate.v1.ExtendResponse
-	(*ChangeRequest)(nil),           // 38: tidegate.v1.ChangeRequest
-	(*ChangeResponse)(nil),          // 39: tidegate.v1.ChangeResponse
-	(*WithdrawRequest)(nil),         // 40: tidegate.v1.WithdrawRequest
-	(*Exception)(nil),               // 41: tidegate.v1.Exception
-	(*ListExceptionsRequest)(nil),   // 42: tidegate.v1.ListExceptionsRequest
-	(*ListExceptionsResponse)(nil),  // 43: tidegate.v1.ListExceptionsResponse
-	(*RemoveExceptionRequest)(nil),  // 44: tidegate.v1.RemoveExceptionRequest
-	(*RemoveExceptionResponse)(nil), // 45: tidegate.v1.RemoveExceptionResponse
-	(*WithdrawResponse)(nil),        // 46: tidegate.v1.WithdrawResponse
-	(*Carrier)(nil),                 // 47: tidegate.v1.Carrier
-	(*WithdrawAllRequest)(nil),      // 48: tidegate.v1.WithdrawAllRequest
-	(*WithdrawAllResponse)(nil),     // 49: tidegate.v1.WithdrawAllResponse
-	(*Impact)(nil),                  // 50: tidegate.v1.Impact
-	(*Delivery)(nil),                // 51: tidegate.v1.Delivery
-	(*Interval)(nil),                // 52: tidegate.v1.Interval
-	(*TakenService)(nil),            // 53: tidegate.v1.TakenService
-	(*CustomerPort)(nil),            // 54: tidegate.v1.CustomerPort
-	(*DetectionSettings)(nil),       // 55: tidegate.v1.DetectionSettings
-	(*Profile)(nil),                 // 56: tidegate.v1.Profile
-	(*durationpb.Duration)(nil),     // 57: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),   // 58: google.protobuf.Timestamp
-	(*RuleOnRouters)(nil),           // 59: tidegate.v1.RuleOnRouters
-	(*wrapperspb.StringValue)(nil),  // 60: google.protobuf.StringValue
-	(*wrapperspb.DoubleValue)(nil),  // 61: google.protobuf.DoubleValue
+	(*RateShare)(nil),               // 12: tidegate.v1.RateShare
+	(*Freeze)(nil),                  // 13: tidegate.v1.Freeze
+	(*Collateral)(nil),              // 14: tidegate.v1.Collateral
+	(*Awaiting)(nil),                // 15: tidegate.v1.Awaiting
+	(*NearMiss)(nil),                // 16: tidegate.v1.NearMiss
+	(*Price)(nil),                   // 17: tidegate.v1.Price
+	(*RouterRoom)(nil),              // 18: tidegate.v1.RouterRoom
+	(*StartRequest)(nil),            // 19: tidegate.v1.StartRequest
+	(*StartResponse)(nil),           // 20: tidegate.v1.StartResponse
+	(*PreviewRequest)(nil),          // 21: tidegate.v1.PreviewRequest
+	(*PreviewResponse)(nil),         // 22: tidegate.v1.PreviewResponse
+	(*SuggestRequest)(nil),          // 23: tidegate.v1.SuggestRequest
+	(*SuggestResponse)(nil),         // 24: tidegate.v1.SuggestResponse
+	(*LinkSuggestion)(nil),          // 25: tidegate.v1.LinkSuggestion
+	(*AccessList)(nil),              // 26: tidegate.v1.AccessList
+	(*Suggestion)(nil),              // 27: tidegate.v1.Suggestion
+	(*SuggestedOption)(nil),         // 28: tidegate.v1.SuggestedOption
+	(*SuggestedRule)(nil),           // 29: tidegate.v1.SuggestedRule
+	(*GetRequest)(nil),              // 30: tidegate.v1.GetRequest
+	(*GetResponse)(nil),             // 31: tidegate.v1.GetResponse
+	(*ListRequest)(nil),             // 32: tidegate.v1.ListRequest
+	(*ListResponse)(nil),            // 33: tidegate.v1.ListResponse
+	(*MergedCoverage)(nil),          // 34: tidegate.v1.MergedCoverage
+	(*WatchRequest)(nil),            // 35: tidegate.v1.WatchRequest
+	(*WatchResponse)(nil),           // 36: tidegate.v1.WatchResponse
+	(*ExtendRequest)(nil),           // 37: tidegate.v1.ExtendRequest
+	(*ExtendResponse)(nil),          // 38: tidegate.v1.ExtendResponse
+	(*ChangeRequest)(nil),           // 39: tidegate.v1.ChangeRequest
+	(*ChangeResponse)(nil),          // 40: tidegate.v1.ChangeResponse
+	(*WithdrawRequest)(nil),         // 41: tidegate.v1.WithdrawRequest
+	(*Exception)(nil),               // 42: tidegate.v1.Exception
+	(*ListExceptionsRequest)(nil),   // 43: tidegate.v1.ListExceptionsRequest
+	(*ListExceptionsResponse)(nil),  // 44: tidegate.v1.ListExceptionsResponse
+	(*RemoveExceptionRequest)(nil),  // 45: tidegate.v1.RemoveExceptionRequest
+	(*RemoveExceptionResponse)(nil), // 46: tidegate.v1.RemoveExceptionResponse
+	(*WithdrawResponse)(nil),        // 47: tidegate.v1.WithdrawResponse
+	(*Carrier)(nil),                 // 48: tidegate.v1.Carrier
+	(*WithdrawAllRequest)(nil),      // 49: tidegate.v1.WithdrawAllRequest
+	(*WithdrawAllResponse)(nil),     // 50: tidegate.v1.WithdrawAllResponse
+	(*Impact)(nil),                  // 51: tidegate.v1.Impact
+	(*Delivery)(nil),                // 52: tidegate.v1.Delivery
+	(*Interval)(nil),                // 53: tidegate.v1.Interval
+	(*TakenService)(nil),            // 54: tidegate.v1.TakenService
+	(*CustomerPort)(nil),            // 55: tidegate.v1.CustomerPort
+	(*DetectionSettings)(nil),       // 56: tidegate.v1.DetectionSettings
+	(*Profile)(nil),                 // 57: tidegate.v1.Profile
+	(*durationpb.Duration)(nil),     // 58: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),   // 59: google.protobuf.Timestamp
+	(*RuleOnRouters)(nil),           // 60: tidegate.v1.RuleOnRouters
+	(*wrapperspb.StringValue)(nil),  // 61: google.protobuf.StringValue
+	(*wrapperspb.DoubleValue)(nil),  // 62: google.protobuf.DoubleValue
 }
 var file_tidegate_v1_mitigation_proto_depIdxs = []int32{
-	57,  // 0: tidegate.v1.ReadInfo.age:type_name -> google.protobuf.Duration
+	58,  // 0: tidegate.v1.ReadInfo.age:type_name -> google.protobuf.Duration
 	0,   // 1: tidegate.v1.Verdict.kind:type_name -> tidegate.v1.VerdictKind
-	57,  // 2: tidegate.v1.Verdict.retry_after:type_name -> google.protobuf.Duration
+	58,  // 2: tidegate.v1.Verdict.retry_after:type_name -> google.protobuf.Duration
 	3,   // 3: tidegate.v1.Verdict.violations:type_name -> tidegate.v1.FieldViolation
-	58,  // 4: tidegate.v1.Cause.since:type_name -> google.protobuf.Timestamp
+	59,  // 4: tidegate.v1.Cause.since:type_name -> google.protobuf.Timestamp
 	5,   // 5: tidegate.v1.Step.action:type_name -> tidegate.v1.Action
-	57,  // 6: tidegate.v1.Step.after:type_name -> google.protobuf.Duration
-	58,  // 7: tidegate.v1.Event.at:type_name -> google.protobuf.Timestamp
+	58,  // 6: tidegate.v1.Step.after:type_name -> google.protobuf.Duration
+	59,  // 7: tidegate.v1.Event.at:type_name -> google.protobuf.Timestamp
 	5,   // 8: tidegate.v1.Mitigation.action:type_name -> tidegate.v1.Action
 	6,   // 9: tidegate.v1.Mitigation.exempt:type_name -> tidegate.v1.Exemption
-	57,  // 10: tidegate.v1.Mitigation.lifetime:type_name -> google.protobuf.Duration
-	58,  // 11: tidegate.v1.Mitigation.created:type_name -> google.protobuf.Timestamp
-	58,  // 12: tidegate.v1.Mitigation.expires:type_name -> google.protobuf.Timestamp
+	58,  // 10: tidegate.v1.Mitigation.lifetime:type_name -> google.protobuf.Duration
+	59,  // 11: tidegate.v1.Mitigation.created:type_name -> google.protobuf.Timestamp
+	59,  // 12: tidegate.v1.Mitigation.expires:type_name -> google.protobuf.Timestamp
 	8,   // 13: tidegate.v1.Mitigation.causes:type_name -> tidegate.v1.Cause
-	58,  // 14: tidegate.v1.Mitigation.ended_at:type_name -> google.protobuf.Timestamp
+	59,  // 14: tidegate.v1.Mitigation.ended_at:type_name -> google.protobuf.Timestamp
 	7,   // 15: tidegate.v1.Mitigation.overridden:type_name -> tidegate.v1.Override
 	9,   // 16: tidegate.v1.Mitigation.ladder:type_name -> tidegate.v1.Step
-	58,  // 17: tidegate.v1.Mitigation.step_since:type_name -> google.protobuf.Timestamp
-	58,  // 18: tidegate.v1.Mitigation.next_step:type_name -> google.protobuf.Timestamp
+	59,  // 17: tidegate.v1.Mitigation.step_since:type_name -> google.protobuf.Timestamp
+	59,  // 18: tidegate.v1.Mitigation.next_step:type_name -> google.protobuf.Timestamp
 	10,  // 19: tidegate.v1.Mitigation.history:type_name -> tidegate.v1.Event
-	57,  // 20: tidegate.v1.Mitigation.quiet_time:type_name -> google.protobuf.Duration
-	58,  // 21: tidegate.v1.Mitigation.ends_at:type_name -> google.protobuf.Timestamp
-	58,  // 22: tidegate.v1.Mitigation.held_until:type_name -> google.protobuf.Timestamp
-	14,  // 23: tidegate.v1.Mitigation.awaits:type_name -> tidegate.v1.Awaiting
-	58,  // 24: tidegate.v1.Mitigation.approved_at:type_name -> google.protobuf.Timestamp
-	58,  // 25: tidegate.v1.Mitigation.break_glass_until:type_name -> google.protobuf.Timestamp
-	16,  // 26: tidegate.v1.Mitigation.prices:type_name -> tidegate.v1.Price
-	13,  // 27: tidegate.v1.Mitigation.collateral:type_name -> tidegate.v1.Collateral
-	15,  // 28: tidegate.v1.Mitigation.near_misses:type_name -> tidegate.v1.NearMiss
-	58,  // 29: tidegate.v1.Freeze.since:type_name -> google.protobuf.Timestamp
-	58,  // 30: tidegate.v1.Freeze.until:type_name -> google.protobuf.Timestamp
-	58,  // 31: tidegate.v1.Awaiting.at:type_name -> google.protobuf.Timestamp
-	58,  // 32: tidegate.v1.Awaiting.until:type_name -> google.protobuf.Timestamp
-	17,  // 33: tidegate.v1.Price.routers:type_name -> tidegate.v1.RouterRoom
-	5,   // 34: tidegate.v1.StartRequest.action:type_name -> tidegate.v1.Action
-	57,  // 35: tidegate.v1.StartRequest.lifetime:type_name -> google.protobuf.Duration
-	4,   // 36: tidegate.v1.StartResponse.verdict:type_name -> tidegate.v1.Verdict
-	11,  // 37: tidegate.v1.StartResponse.mitigation:type_name -> tidegate.v1.Mitigation
-	2,   // 38: tidegate.v1.StartResponse.write:type_name -> tidegate.v1.WriteInfo
-	47,  // 39: tidegate.v1.StartResponse.still_carried:type_name -> tidegate.v1.Carrier
-	18,  // 40: tidegate.v1.PreviewRequest.start:type_name -> tidegate.v1.StartRequest
-	38,  // 41: tidegate.v1.PreviewRequest.change:type_name -> tidegate.v1.ChangeRequest
-	4,   // 42: tidegate.v1.PreviewResponse.verdict:type_name -> tidegate.v1.Verdict
-	11,  // 43: tidegate.v1.PreviewResponse.mitigation:type_name -> tidegate.v1.Mitigation
-	1,   // 44: tidegate.v1.PreviewResponse.read:type_name -> tidegate.v1.ReadInfo
-	50,  // 45: tidegate.v1.PreviewResponse.impact:type_name -> tidegate.v1.Impact
-	57,  // 46: tidegate.v1.SuggestRequest.since:type_name -> google.protobuf.Duration
-	26,  // 47: tidegate.v1.SuggestResponse.suggestion:type_name -> tidegate.v1.Suggestion
-	1,   // 48: tidegate.v1.SuggestResponse.read:type_name -> tidegate.v1.ReadInfo
-	56,  // 49: tidegate.v1.SuggestResponse.profile_documents:type_name -> tidegate.v1.Profile
-	25,  // 50: tidegate.v1.SuggestResponse.access_lists:type_name -> tidegate.v1.AccessList
-	24,  // 51: tidegate.v1.SuggestResponse.links:type_name -> tidegate.v1.LinkSuggestion
-	26,  // 52: tidegate.v1.LinkSuggestion.suggestion:type_name -> tidegate.v1.Suggestion
-	28,  // 53: tidegate.v1.Suggestion.rules:type_name -> tidegate.v1.SuggestedRule
-	58,  // 54: tidegate.v1.Suggestion.from:type_name -> google.protobuf.Timestamp
-	58,  // 55: tidegate.v1.Suggestion.to:type_name -> google.protobuf.Timestamp
-	58,  // 56: tidegate.v1.Suggestion.baseline_from:type_name -> google.protobuf.Timestamp
-	58,  // 57: tidegate.v1.Suggestion.baseline_to:type_name -> google.protobuf.Timestamp
-	27,  // 58: tidegate.v1.Suggestion.options:type_name -> tidegate.v1.SuggestedOption
-	53,  // 59: tidegate.v1.Suggestion.legitimate:type_name -> tidegate.v1.TakenService
-	11,  // 60: tidegate.v1.GetResponse.mitigation:type_name -> tidegate.v1.Mitigation
-	1,   // 61: tidegate.v1.GetResponse.read:type_name -> tidegate.v1.ReadInfo
-	59,  // 62: tidegate.v1.GetResponse.evidence:type_name -> tidegate.v1.RuleOnRouters
-	11,  // 63: tidegate.v1.ListResponse.mitigations:type_name -> tidegate.v1.Mitigation
-	1,   // 64: tidegate.v1.ListResponse.read:type_name -> tidegate.v1.ReadInfo
-	12,  // 65: tidegate.v1.ListResponse.freeze:type_name -> tidegate.v1.Freeze
-	33,  // 66: tidegate.v1.ListResponse.merged:type_name -> tidegate.v1.MergedCoverage
-	58,  // 67: tidegate.v1.MergedCoverage.until:type_name -> google.protobuf.Timestamp
-	11,  // 68: tidegate.v1.WatchResponse.mitigation:type_name -> tidegate.v1.Mitigation
-	1,   // 69: tidegate.v1.WatchResponse.read:type_name -> tidegate.v1.ReadInfo
-	57,  // 70: tidegate.v1.ExtendRequest.lifetime:type_name -> google.protobuf.Duration
-	57,  // 71: tidegate.v1.ExtendRequest.by:type_name -> google.protobuf.Duration
-	11,  // 72: tidegate.v1.ExtendResponse.mitigation:type_name -> tidegate.v1.Mitigation
-	2,   // 73: tidegate.v1.ExtendResponse.write:type_name -> tidegate.v1.WriteInfo
-	4,   // 74: tidegate.v1.ExtendResponse.verdict:type_name -> tidegate.v1.Verdict
-	47,  // 75: tidegate.v1.ExtendResponse.still_carried:type_name -> tidegate.v1.Carrier
-	60,  // 76: tidegate.v1.ChangeRequest.match:type_name -> google.protobuf.StringValue
-	5,   // 77: tidegate.v1.ChangeRequest.action:type_name -> tidegate.v1.Action
-	57,  // 78: tidegate.v1.ChangeRequest.lifetime:type_name -> google.protobuf.Duration
-	4,   // 79: tidegate.v1.ChangeResponse.verdict:type_name -> tidegate.v1.Verdict
-	11,  // 80: tidegate.v1.ChangeResponse.mitigation:type_name -> tidegate.v1.Mitigation
-	2,   // 81: tidegate.v1.ChangeResponse.write:type_name -> tidegate.v1.WriteInfo
-	47,  // 82: tidegate.v1.ChangeResponse.still_carried:type_name -> tidegate.v1.Carrier
-	57,  // 83: tidegate.v1.WithdrawRequest.legitimate_for:type_name -> google.protobuf.Duration
-	58,  // 84: tidegate.v1.Exception.expires:type_name -> google.protobuf.Timestamp
-	58,  // 85: tidegate.v1.Exception.starts:type_name -> google.protobuf.Timestamp
-	41,  // 86: tidegate.v1.ListExceptionsResponse.exceptions:type_name -> tidegate.v1.Exception
-	1,   // 87: tidegate.v1.ListExceptionsResponse.read:type_name -> tidegate.v1.ReadInfo
-	2,   // 88: tidegate.v1.RemoveExceptionResponse.write:type_name -> tidegate.v1.WriteInfo
-	11,  // 89: tidegate.v1.WithdrawResponse.mitigation:type_name -> tidegate.v1.Mitigation
-	2,   // 90: tidegate.v1.WithdrawResponse.write:type_name -> tidegate.v1.WriteInfo
-	58,  // 91: tidegate.v1.WithdrawResponse.gone_at_latest:type_name -> google.protobuf.Timestamp
-	47,  // 92: tidegate.v1.WithdrawResponse.still_carried:type_name -> tidegate.v1.Carrier
-	41,  // 93: tidegate.v1.WithdrawResponse.exception:type_name -> tidegate.v1.Exception
-	58,  // 94: tidegate.v1.Carrier.until:type_name -> google.protobuf.Timestamp
-	57,  // 95: tidegate.v1.WithdrawAllRequest.freeze_for:type_name -> google.protobuf.Duration
-	2,   // 96: tidegate.v1.WithdrawAllResponse.write:type_name -> tidegate.v1.WriteInfo
-	58,  // 97: tidegate.v1.WithdrawAllResponse.gone_at_latest:type_name -> google.protobuf.Timestamp
-	47,  // 98: tidegate.v1.WithdrawAllResponse.still_carried:type_name -> tidegate.v1.Carrier
-	12,  // 99: tidegate.v1.WithdrawAllResponse.freeze:type_name -> tidegate.v1.Freeze
-	4,   // 100: tidegate.v1.WithdrawAllResponse.verdict:type_name -> tidegate.v1.Verdict
-	58,  // 101: tidegate.v1.Impact.from:type_name -> google.protobuf.Timestamp
-	58,  // 102: tidegate.v1.Impact.to:type_name -> google.protobuf.Timestamp
-	52,  // 103: tidegate.v1.Impact.taken:type_name -> tidegate.v1.Interval
-	52,  // 104: tidegate.v1.Impact.attack_percent:type_name -> tidegate.v1.Interval
-	58,  // 105: tidegate.v1.Impact.wanted_from:type_name -> google.protobuf.Timestamp
-	58,  // 106: tidegate.v1.Impact.wanted_to:type_name -> google.protobuf.Timestamp
-	52,  // 107: tidegate.v1.Impact.wanted:type_name -> tidegate.v1.Interval
-	52,  // 108: tidegate.v1.Impact.wanted_percent:type_name -> tidegate.v1.Interval
-	53,  // 109: tidegate.v1.Impact.most:type_name -> tidegate.v1.TakenService
-	61,  // 110: tidegate.v1.Impact.service_lost_share:type_name -> google.protobuf.DoubleValue
-	51,  // 111: tidegate.v1.Impact.delivered:type_name -> tidegate.v1.Delivery
-	51,  // 112: tidegate.v1.Impact.services:type_name -> tidegate.v1.Delivery
-	18,  // 113: tidegate.v1.MitigationService.Start:input_type -> tidegate.v1.StartRequest
-	20,  // 114: tidegate.v1.MitigationService.Preview:input_type -> tidegate.v1.PreviewRequest
-	22,  // 115: tidegate.v1.MitigationService.Suggest:input_type -> tidegate.v1.SuggestRequest
-	29,  // 116: tidegate.v1.MitigationService.Get:input_type -> tidegate.v1.GetRequest
-	31,  // 117: tidegate.v1.MitigationService.List:input_type -> tidegate.v1.ListRequest
-	34,  // 118: tidegate.v1.MitigationService.Watch:input_type -> tidegate.v1.WatchRequest
-	36,  // 119: tidegate.v1.MitigationService.Extend:input_type -> tidegate.v1.ExtendRequest
-	38,  // 120: tidegate.v1.MitigationService.Change:input_type -> tidegate.v1.ChangeRequest
-	40,  // 121: tidegate.v1.MitigationService.Withdraw:input_type -> tidegate.v1.WithdrawRequest
-	48,  // 122: tidegate.v1.MitigationService.WithdrawAll:input_type -> tidegate.v1.WithdrawAllRequest
-	42,  // 123: tidegate.v1.MitigationService.ListExceptions:input_type -> tidegate.v1.ListExceptionsRequest
-	44,  // 124: tidegate.v1.MitigationService.RemoveException:input_type -> tidegate.v1.RemoveExceptionRequest
-	19,  // 125: tidegate.v1.MitigationService.Start:output_type -> tidegate.v1.StartResponse
-	21,  // 126: tidegate.v1.MitigationService.Preview:output_type -> tidegate.v1.PreviewResponse
-	23,  // 127: tidegate.v1.MitigationService.Suggest:output_type -> tidegate.v1.SuggestResponse
-	30,  // 128: tidegate.v1.MitigationService.Get:output_type -> tidegate.v1.GetResponse
-	32,  // 129: tidegate.v1.MitigationService.List:output_type -> tidegate.v1.ListResponse
-	35,  // 130: tidegate.v1.MitigationService.Watch:output_type -> tidegate.v1.WatchResponse
-	37,  // 131: tidegate.v1.MitigationService.Extend:output_type -> tidegate.v1.ExtendResponse
-	39,  // 132: tidegate.v1.MitigationService.Change:output_type -> tidegate.v1.ChangeResponse
-	46,  // 133: tidegate.v1.MitigationService.Withdraw:output_type -> tidegate.v1.WithdrawResponse
-	49,  // 134: tidegate.v1.MitigationService.WithdrawAll:output_type -> tidegate.v1.WithdrawAllResponse
-	43,  // 135: tidegate.v1.MitigationService.ListExceptions:output_type -> tidegate.v1.ListExceptionsResponse
-	45,  // 136: tidegate.v1.MitigationService.RemoveException:output_type -> tidegate.v1.RemoveExceptionResponse
-	125, // [125:137] is the sub-list for method output_type
-	113, // [113:125] is the sub-list for method input_type
-	113, // [113:113] is the sub-list for extension type_name
-	113, // [113:113] is the sub-list for extension extendee
-	0,   // [0:113] is the sub-list for field type_name
+	58,  // 20: tidegate.v1.Mitigation.quiet_time:type_name -> google.protobuf.Duration
+	59,  // 21: tidegate.v1.Mitigation.ends_at:type_name -> google.protobuf.Timestamp
+	59,  // 22: tidegate.v1.Mitigation.held_until:type_name -> google.protobuf.Timestamp
+	15,  // 23: tidegate.v1.Mitigation.awaits:type_name -> tidegate.v1.Awaiting
+	59,  // 24: tidegate.v1.Mitigation.approved_at:type_name -> google.protobuf.Timestamp
+	59,  // 25: tidegate.v1.Mitigation.break_glass_until:type_name -> google.protobuf.Timestamp
+	17,  // 26: tidegate.v1.Mitigation.prices:type_name -> tidegate.v1.Price
+	14,  // 27: tidegate.v1.Mitigation.collateral:type_name -> tidegate.v1.Collateral
+	16,  // 28: tidegate.v1.Mitigation.near_misses:type_name -> tidegate.v1.NearMiss
+	12,  // 29: tidegate.v1.Mitigation.rate_shares:type_name -> tidegate.v1.RateShare
+	59,  // 30: tidegate.v1.Freeze.since:type_name -> google.protobuf.Timestamp
+	59,  // 31: tidegate.v1.Freeze.until:type_name -> google.protobuf.Timestamp
+	59,  // 32: tidegate.v1.Awaiting.at:type_name -> google.protobuf.Timestamp
+	59,  // 33: tidegate.v1.Awaiting.until:type_name -> google.protobuf.Timestamp
+	18,  // 34: tidegate.v1.Price.routers:type_name -> tidegate.v1.RouterRoom
+	5,   // 35: tidegate.v1.StartRequest.action:type_name -> tidegate.v1.Action
+	58,  // 36: tidegate.v1.StartRequest.lifetime:type_name -> google.protobuf.Duration
+	4,   // 37: tidegate.v1.StartResponse.verdict:type_name -> tidegate.v1.Verdict
+	11,  // 38: tidegate.v1.StartResponse.mitigation:type_name -> tidegate.v1.Mitigation
+	2,   // 39: tidegate.v1.StartResponse.write:type_name -> tidegate.v1.WriteInfo
+	48,  // 40: tidegate.v1.StartResponse.still_carried:type_name -> tidegate.v1.Carrier
+	19,  // 41: tidegate.v1.PreviewRequest.start:type_name -> tidegate.v1.StartRequest
+	39,  // 42: tidegate.v1.PreviewRequest.change:type_name -> tidegate.v1.ChangeRequest
+	4,   // 43: tidegate.v1.PreviewResponse.verdict:type_name -> tidegate.v1.Verdict
+	11,  // 44: tidegate.v1.PreviewResponse.mitigation:type_name -> tidegate.v1.Mitigation
+	1,   // 45: tidegate.v1.PreviewResponse.read:type_name -> tidegate.v1.ReadInfo
+	51,  // 46: tidegate.v1.PreviewResponse.impact:type_name -> tidegate.v1.Impact
+	58,  // 47: tidegate.v1.SuggestRequest.since:type_name -> google.protobuf.Duration
+	27,  // 48: tidegate.v1.SuggestResponse.suggestion:type_name -> tidegate.v1.Suggestion
+	1,   // 49: tidegate.v1.SuggestResponse.read:type_name -> tidegate.v1.ReadInfo
+	57,  // 50: tidegate.v1.SuggestResponse.profile_documents:type_name -> tidegate.v1.Profile
+	26,  // 51: tidegate.v1.SuggestResponse.access_lists:type_name -> tidegate.v1.AccessList
+	25,  // 52: tidegate.v1.SuggestResponse.links:type_name -> tidegate.v1.LinkSuggestion
+	27,  // 53: tidegate.v1.LinkSuggestion.suggestion:type_name -> tidegate.v1.Suggestion
+	29,  // 54: tidegate.v1.Suggestion.rules:type_name -> tidegate.v1.SuggestedRule
+	59,  // 55: tidegate.v1.Suggestion.from:type_name -> google.protobuf.Timestamp
+	59,  // 56: tidegate.v1.Suggestion.to:type_name -> google.protobuf.Timestamp
+	59,  // 57: tidegate.v1.Suggestion.baseline_from:type_name -> google.protobuf.Timestamp
+	59,  // 58: tidegate.v1.Suggestion.baseline_to:type_name -> google.protobuf.Timestamp
+	28,  // 59: tidegate.v1.Suggestion.options:type_name -> tidegate.v1.SuggestedOption
+	54,  // 60: tidegate.v1.Suggestion.legitimate:type_name -> tidegate.v1.TakenService
+	11,  // 61: tidegate.v1.GetResponse.mitigation:type_name -> tidegate.v1.Mitigation
+	1,   // 62: tidegate.v1.GetResponse.read:type_name -> tidegate.v1.ReadInfo
+	60,  // 63: tidegate.v1.GetResponse.evidence:type_name -> tidegate.v1.RuleOnRouters
+	11,  // 64: tidegate.v1.ListResponse.mitigations:type_name -> tidegate.v1.Mitigation
+	1,   // 65: tidegate.v1.ListResponse.read:type_name -> tidegate.v1.ReadInfo
+	13,  // 66: tidegate.v1.ListResponse.freeze:type_name -> tidegate.v1.Freeze
+	34,  // 67: tidegate.v1.ListResponse.merged:type_name -> tidegate.v1.MergedCoverage
+	59,  // 68: tidegate.v1.MergedCoverage.until:type_name -> google.protobuf.Timestamp
+	11,  // 69: tidegate.v1.WatchResponse.mitigation:type_name -> tidegate.v1.Mitigation
+	1,   // 70: tidegate.v1.WatchResponse.read:type_name -> tidegate.v1.ReadInfo
+	58,  // 71: tidegate.v1.ExtendRequest.lifetime:type_name -> google.protobuf.Duration
+	58,  // 72: tidegate.v1.ExtendRequest.by:type_name -> google.protobuf.Duration
+	11,  // 73: tidegate.v1.ExtendResponse.mitigation:type_name -> tidegate.v1.Mitigation
+	2,   // 74: tidegate.v1.ExtendResponse.write:type_name -> tidegate.v1.WriteInfo
+	4,   // 75: tidegate.v1.ExtendResponse.verdict:type_name -> tidegate.v1.Verdict
+	48,  // 76: tidegate.v1.ExtendResponse.still_carried:type_name -> tidegate.v1.Carrier
+	61,  // 77: tidegate.v1.ChangeRequest.match:type_name -> google.protobuf.StringValue
+	5,   // 78: tidegate.v1.ChangeRequest.action:type_name -> tidegate.v1.Action
+	58,  // 79: tidegate.v1.ChangeRequest.lifetime:type_name -> google.protobuf.Duration
+	4,   // 80: tidegate.v1.ChangeResponse.verdict:type_name -> tidegate.v1.Verdict
+	11,  // 81: tidegate.v1.ChangeResponse.mitigation:type_name -> tidegate.v1.Mitigation
+	2,   // 82: tidegate.v1.ChangeResponse.write:type_name -> tidegate.v1.WriteInfo
+	48,  // 83: tidegate.v1.ChangeResponse.still_carried:type_name -> tidegate.v1.Carrier
+	58,  // 84: tidegate.v1.WithdrawRequest.legitimate_for:type_name -> google.protobuf.Duration
+	59,  // 85: tidegate.v1.Exception.expires:type_name -> google.protobuf.Timestamp
+	59,  // 86: tidegate.v1.Exception.starts:type_name -> google.protobuf.Timestamp
+	42,  // 87: tidegate.v1.ListExceptionsResponse.exceptions:type_name -> tidegate.v1.Exception
+	1,   // 88: tidegate.v1.ListExceptionsResponse.read:type_name -> tidegate.v1.ReadInfo
+	2,   // 89: tidegate.v1.RemoveExceptionResponse.write:type_name -> tidegate.v1.WriteInfo
+	11,  // 90: tidegate.v1.WithdrawResponse.mitigation:type_name -> tidegate.v1.Mitigation
+	2,   // 91: tidegate.v1.WithdrawResponse.write:type_name -> tidegate.v1.WriteInfo
+	59,  // 92: tidegate.v1.WithdrawResponse.gone_at_latest:type_name -> google.protobuf.Timestamp
+	48,  // 93: tidegate.v1.WithdrawResponse.still_carried:type_name -> tidegate.v1.Carrier
+	42,  // 94: tidegate.v1.WithdrawResponse.exception:type_name -> tidegate.v1.Exception
+	59,  // 95: tidegate.v1.Carrier.until:type_name -> google.protobuf.Timestamp
+	58,  // 96: tidegate.v1.WithdrawAllRequest.freeze_for:type_name -> google.protobuf.Duration
+	2,   // 97: tidegate.v1.WithdrawAllResponse.write:type_name -> tidegate.v1.WriteInfo
+	59,  // 98: tidegate.v1.WithdrawAllResponse.gone_at_latest:type_name -> google.protobuf.Timestamp
+	48,  // 99: tidegate.v1.WithdrawAllResponse.still_carried:type_name -> tidegate.v1.Carrier
+	13,  // 100: tidegate.v1.WithdrawAllResponse.freeze:type_name -> tidegate.v1.Freeze
+	4,   // 101: tidegate.v1.WithdrawAllResponse.verdict:type_name -> tidegate.v1.Verdict
+	59,  // 102: tidegate.v1.Impact.from:type_name -> google.protobuf.Timestamp
+	59,  // 103: tidegate.v1.Impact.to:type_name -> google.protobuf.Timestamp
+	53,  // 104: tidegate.v1.Impact.taken:type_name -> tidegate.v1.Interval
+	53,  // 105: tidegate.v1.Impact.attack_percent:type_name -> tidegate.v1.Interval
+	59,  // 106: tidegate.v1.Impact.wanted_from:type_name -> google.protobuf.Timestamp
+	59,  // 107: tidegate.v1.Impact.wanted_to:type_name -> google.protobuf.Timestamp
+	53,  // 108: tidegate.v1.Impact.wanted:type_name -> tidegate.v1.Interval
+	53,  // 109: tidegate.v1.Impact.wanted_percent:type_name -> tidegate.v1.Interval
+	54,  // 110: tidegate.v1.Impact.most:type_name -> tidegate.v1.TakenService
+	62,  // 111: tidegate.v1.Impact.service_lost_share:type_name -> google.protobuf.DoubleValue
+	52,  // 112: tidegate.v1.Impact.delivered:type_name -> tidegate.v1.Delivery
+	52,  // 113: tidegate.v1.Impact.services:type_name -> tidegate.v1.Delivery
+	19,  // 114: tidegate.v1.MitigationService.Start:input_type -> tidegate.v1.StartRequest
+	21,  // 115: tidegate.v1.MitigationService.Preview:input_type -> tidegate.v1.PreviewRequest
+	23,  // 116: tidegate.v1.MitigationService.Suggest:input_type -> tidegate.v1.SuggestRequest
+	30,  // 117: tidegate.v1.MitigationService.Get:input_type -> tidegate.v1.GetRequest
+	32,  // 118: tidegate.v1.MitigationService.List:input_type -> tidegate.v1.ListRequest
+	35,  // 119: tidegate.v1.MitigationService.Watch:input_type -> tidegate.v1.WatchRequest
+	37,  // 120: tidegate.v1.MitigationService.Extend:input_type -> tidegate.v1.ExtendRequest
+	39,  // 121: tidegate.v1.MitigationService.Change:input_type -> tidegate.v1.ChangeRequest
+	41,  // 122: tidegate.v1.MitigationService.Withdraw:input_type -> tidegate.v1.WithdrawRequest
+	49,  // 123: tidegate.v1.MitigationService.WithdrawAll:input_type -> tidegate.v1.WithdrawAllRequest
+	43,  // 124: tidegate.v1.MitigationService.ListExceptions:input_type -> tidegate.v1.ListExceptionsRequest
+	45,  // 125: tidegate.v1.MitigationService.RemoveException:input_type -> tidegate.v1.RemoveExceptionRequest
+	20,  // 126: tidegate.v1.MitigationService.Start:output_type -> tidegate.v1.StartResponse
+	22,  // 127: tidegate.v1.MitigationService.Preview:output_type -> tidegate.v1.PreviewResponse
+	24,  // 128: tidegate.v1.MitigationService.Suggest:output_type -> tidegate.v1.SuggestResponse
+	31,  // 129: tidegate.v1.MitigationService.Get:output_type -> tidegate.v1.GetResponse
+	33,  // 130: tidegate.v1.MitigationService.List:output_type -> tidegate.v1.ListResponse
+	36,  // 131: tidegate.v1.MitigationService.Watch:output_type -> tidegate.v1.WatchResponse
+	38,  // 132: tidegate.v1.MitigationService.Extend:output_type -> tidegate.v1.ExtendResponse
+	40,  // 133: tidegate.v1.MitigationService.Change:output_type -> tidegate.v1.ChangeResponse
+	47,  // 134: tidegate.v1.MitigationService.Withdraw:output_type -> tidegate.v1.WithdrawResponse
+	50,  // 135: tidegate.v1.MitigationService.WithdrawAll:output_type -> tidegate.v1.WithdrawAllResponse
+	44,  // 136: tidegate.v1.MitigationService.ListExceptions:output_type -> tidegate.v1.ListExceptionsResponse
+	46,  // 137: tidegate.v1.MitigationService.RemoveException:output_type -> tidegate.v1.RemoveExceptionResponse
+	126, // [126:138] is the sub-list for method output_type
+	114, // [114:126] is the sub-list for method input_type
+	114, // [114:114] is the sub-list for extension type_name
+	114, // [114:114] is the sub-list for extension extendee
+	0,   // [0:114] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_mitigation_proto_init() }
@@ -5898,7 +6001,7 @@ func file_tidegate_v1_mitigation_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidegate_v1_mitigation_proto_rawDesc), len(file_tidegate_v1_mitigation_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   56,
+			NumMessages:   57,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

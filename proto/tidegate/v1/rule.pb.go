@@ -190,7 +190,14 @@ type Rule struct {
 	// Routers at which it is quarantined.
 	KeptOff []*KeptOff `protobuf:"bytes,140,rep,name=kept_off,json=keptOff,proto3" json:"kept_off,omitempty"`
 	// Sessions in the same state; only if they were asked for.
-	Summaries     []*SessionSummary `protobuf:"bytes,141,rep,name=summaries,proto3" json:"summaries,omitempty"`
+	Summaries []*SessionSummary `protobuf:"bytes,141,rep,name=summaries,proto3" json:"summaries,omitempty"`
+	// The rule without its actions.
+	Match string `protobuf:"bytes,400,opt,name=match,proto3" json:"match,omitempty"`
+	// The action that the route carries out. It is set for blackhole and diversion routes, and for a
+	// rule that shares the rate limit of its mitigation with other rules.
+	Action *Action `protobuf:"bytes,401,opt,name=action,proto3" json:"action,omitempty"`
+	// The rule's own part of that rate limit, with its unit. It is empty if no limit is shared.
+	RateShare     string `protobuf:"bytes,402,opt,name=rate_share,json=rateShare,proto3" json:"rate_share,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -314,6 +321,27 @@ func (x *Rule) GetSummaries() []*SessionSummary {
 		return x.Summaries
 	}
 	return nil
+}
+
+func (x *Rule) GetMatch() string {
+	if x != nil {
+		return x.Match
+	}
+	return ""
+}
+
+func (x *Rule) GetAction() *Action {
+	if x != nil {
+		return x.Action
+	}
+	return nil
+}
+
+func (x *Rule) GetRateShare() string {
+	if x != nil {
+		return x.RateShare
+	}
+	return ""
 }
 
 // SessionSummary is where a rule stands on the sessions of some nodes with some routers.
@@ -1501,7 +1529,7 @@ const file_tidegate_v1_rule_proto_rawDesc = "" +
 	"\x06router\x18\x02 \x01(\tR\x06router\x12,\n" +
 	"\x05state\x18\x03 \x01(\x0e2\x16.tidegate.v1.RuleStateR\x05state\x120\n" +
 	"\x05since\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x16\n" +
-	"\x06detail\x18\x05 \x01(\tR\x06detail\"\xe9\x03\n" +
+	"\x06detail\x18\x05 \x01(\tR\x06detail\"\xce\x04\n" +
 	"\x04Rule\x12\x12\n" +
 	"\x04rule\x18\x01 \x01(\tR\x04rule\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12 \n" +
@@ -1516,7 +1544,11 @@ const file_tidegate_v1_rule_proto_rawDesc = "" +
 	" \x03(\tR\aactions\x128\n" +
 	"\bevidence\x18\xa0\x01 \x03(\v2\x1b.tidegate.v1.RouterEvidenceR\bevidence\x120\n" +
 	"\bkept_off\x18\x8c\x01 \x03(\v2\x14.tidegate.v1.KeptOffR\akeptOff\x12:\n" +
-	"\tsummaries\x18\x8d\x01 \x03(\v2\x1b.tidegate.v1.SessionSummaryR\tsummaries\"\xcc\x01\n" +
+	"\tsummaries\x18\x8d\x01 \x03(\v2\x1b.tidegate.v1.SessionSummaryR\tsummaries\x12\x15\n" +
+	"\x05match\x18\x90\x03 \x01(\tR\x05match\x12,\n" +
+	"\x06action\x18\x91\x03 \x01(\v2\x13.tidegate.v1.ActionR\x06action\x12\x1e\n" +
+	"\n" +
+	"rate_share\x18\x92\x03 \x01(\tR\trateShare\"\xcc\x01\n" +
 	"\x0eSessionSummary\x12,\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x16.tidegate.v1.RuleStateR\x05state\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x14\n" +
@@ -1666,11 +1698,12 @@ var file_tidegate_v1_rule_proto_goTypes = []any{
 	(*UnconfirmedSession)(nil),    // 17: tidegate.v1.UnconfirmedSession
 	(*timestamppb.Timestamp)(nil), // 18: google.protobuf.Timestamp
 	(*RouterEvidence)(nil),        // 19: tidegate.v1.RouterEvidence
-	(*ReadInfo)(nil),              // 20: tidegate.v1.ReadInfo
-	(*Carrier)(nil),               // 21: tidegate.v1.Carrier
-	(*CounterSource)(nil),         // 22: tidegate.v1.CounterSource
-	(*durationpb.Duration)(nil),   // 23: google.protobuf.Duration
-	(*WriteInfo)(nil),             // 24: tidegate.v1.WriteInfo
+	(*Action)(nil),                // 20: tidegate.v1.Action
+	(*ReadInfo)(nil),              // 21: tidegate.v1.ReadInfo
+	(*Carrier)(nil),               // 22: tidegate.v1.Carrier
+	(*CounterSource)(nil),         // 23: tidegate.v1.CounterSource
+	(*durationpb.Duration)(nil),   // 24: google.protobuf.Duration
+	(*WriteInfo)(nil),             // 25: tidegate.v1.WriteInfo
 }
 var file_tidegate_v1_rule_proto_depIdxs = []int32{
 	0,  // 0: tidegate.v1.RuleOnSession.state:type_name -> tidegate.v1.RuleState
@@ -1680,42 +1713,43 @@ var file_tidegate_v1_rule_proto_depIdxs = []int32{
 	19, // 4: tidegate.v1.Rule.evidence:type_name -> tidegate.v1.RouterEvidence
 	16, // 5: tidegate.v1.Rule.kept_off:type_name -> tidegate.v1.KeptOff
 	3,  // 6: tidegate.v1.Rule.summaries:type_name -> tidegate.v1.SessionSummary
-	0,  // 7: tidegate.v1.SessionSummary.state:type_name -> tidegate.v1.RuleState
-	2,  // 8: tidegate.v1.ListRulesResponse.rules:type_name -> tidegate.v1.Rule
-	7,  // 9: tidegate.v1.ListRulesResponse.silent:type_name -> tidegate.v1.SilentNode
-	20, // 10: tidegate.v1.ListRulesResponse.read:type_name -> tidegate.v1.ReadInfo
-	21, // 11: tidegate.v1.ListRulesResponse.still_carried:type_name -> tidegate.v1.Carrier
-	6,  // 12: tidegate.v1.ListRulesResponse.reflectors:type_name -> tidegate.v1.Reflector
-	18, // 13: tidegate.v1.SilentNode.since:type_name -> google.protobuf.Timestamp
-	18, // 14: tidegate.v1.Peer.since:type_name -> google.protobuf.Timestamp
-	8,  // 15: tidegate.v1.ListPeersResponse.peers:type_name -> tidegate.v1.Peer
-	7,  // 16: tidegate.v1.ListPeersResponse.silent:type_name -> tidegate.v1.SilentNode
-	20, // 17: tidegate.v1.ListPeersResponse.read:type_name -> tidegate.v1.ReadInfo
-	11, // 18: tidegate.v1.ListPeersResponse.out:type_name -> tidegate.v1.SpeakerOut
-	21, // 19: tidegate.v1.ListPeersResponse.still_carried:type_name -> tidegate.v1.Carrier
-	22, // 20: tidegate.v1.ListPeersResponse.counter_sources:type_name -> tidegate.v1.CounterSource
-	18, // 21: tidegate.v1.SpeakerOut.since:type_name -> google.protobuf.Timestamp
-	8,  // 22: tidegate.v1.SpeakerStatus.peers:type_name -> tidegate.v1.Peer
-	13, // 23: tidegate.v1.SpeakerStatus.rules:type_name -> tidegate.v1.RuleOnSessionByKey
-	23, // 24: tidegate.v1.SpeakerStatus.lease_remaining:type_name -> google.protobuf.Duration
-	11, // 25: tidegate.v1.SpeakerStatus.out:type_name -> tidegate.v1.SpeakerOut
-	17, // 26: tidegate.v1.SpeakerStatus.unconfirmed:type_name -> tidegate.v1.UnconfirmedSession
-	1,  // 27: tidegate.v1.RuleOnSessionByKey.session:type_name -> tidegate.v1.RuleOnSession
-	24, // 28: tidegate.v1.ReleaseRulesResponse.write:type_name -> tidegate.v1.WriteInfo
-	18, // 29: tidegate.v1.KeptOff.since:type_name -> google.protobuf.Timestamp
-	18, // 30: tidegate.v1.KeptOff.until:type_name -> google.protobuf.Timestamp
-	23, // 31: tidegate.v1.UnconfirmedSession.remaining:type_name -> google.protobuf.Duration
-	4,  // 32: tidegate.v1.RuleService.ListRules:input_type -> tidegate.v1.ListRulesRequest
-	9,  // 33: tidegate.v1.RuleService.ListPeers:input_type -> tidegate.v1.ListPeersRequest
-	14, // 34: tidegate.v1.RuleService.ReleaseRules:input_type -> tidegate.v1.ReleaseRulesRequest
-	5,  // 35: tidegate.v1.RuleService.ListRules:output_type -> tidegate.v1.ListRulesResponse
-	10, // 36: tidegate.v1.RuleService.ListPeers:output_type -> tidegate.v1.ListPeersResponse
-	15, // 37: tidegate.v1.RuleService.ReleaseRules:output_type -> tidegate.v1.ReleaseRulesResponse
-	35, // [35:38] is the sub-list for method output_type
-	32, // [32:35] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	20, // 7: tidegate.v1.Rule.action:type_name -> tidegate.v1.Action
+	0,  // 8: tidegate.v1.SessionSummary.state:type_name -> tidegate.v1.RuleState
+	2,  // 9: tidegate.v1.ListRulesResponse.rules:type_name -> tidegate.v1.Rule
+	7,  // 10: tidegate.v1.ListRulesResponse.silent:type_name -> tidegate.v1.SilentNode
+	21, // 11: tidegate.v1.ListRulesResponse.read:type_name -> tidegate.v1.ReadInfo
+	22, // 12: tidegate.v1.ListRulesResponse.still_carried:type_name -> tidegate.v1.Carrier
+	6,  // 13: tidegate.v1.ListRulesResponse.reflectors:type_name -> tidegate.v1.Reflector
+	18, // 14: tidegate.v1.SilentNode.since:type_name -> google.protobuf.Timestamp
+	18, // 15: tidegate.v1.Peer.since:type_name -> google.protobuf.Timestamp
+	8,  // 16: tidegate.v1.ListPeersResponse.peers:type_name -> tidegate.v1.Peer
+	7,  // 17: tidegate.v1.ListPeersResponse.silent:type_name -> tidegate.v1.SilentNode
+	21, // 18: tidegate.v1.ListPeersResponse.read:type_name -> tidegate.v1.ReadInfo
+	11, // 19: tidegate.v1.ListPeersResponse.out:type_name -> tidegate.v1.SpeakerOut
+	22, // 20: tidegate.v1.ListPeersResponse.still_carried:type_name -> tidegate.v1.Carrier
+	23, // 21: tidegate.v1.ListPeersResponse.counter_sources:type_name -> tidegate.v1.CounterSource
+	18, // 22: tidegate.v1.SpeakerOut.since:type_name -> google.protobuf.Timestamp
+	8,  // 23: tidegate.v1.SpeakerStatus.peers:type_name -> tidegate.v1.Peer
+	13, // 24: tidegate.v1.SpeakerStatus.rules:type_name -> tidegate.v1.RuleOnSessionByKey
+	24, // 25: tidegate.v1.SpeakerStatus.lease_remaining:type_name -> google.protobuf.Duration
+	11, // 26: tidegate.v1.SpeakerStatus.out:type_name -> tidegate.v1.SpeakerOut
+	17, // 27: tidegate.v1.SpeakerStatus.unconfirmed:type_name -> tidegate.v1.UnconfirmedSession
+	1,  // 28: tidegate.v1.RuleOnSessionByKey.session:type_name -> tidegate.v1.RuleOnSession
+	25, // 29: tidegate.v1.ReleaseRulesResponse.write:type_name -> tidegate.v1.WriteInfo
+	18, // 30: tidegate.v1.KeptOff.since:type_name -> google.protobuf.Timestamp
+	18, // 31: tidegate.v1.KeptOff.until:type_name -> google.protobuf.Timestamp
+	24, // 32: tidegate.v1.UnconfirmedSession.remaining:type_name -> google.protobuf.Duration
+	4,  // 33: tidegate.v1.RuleService.ListRules:input_type -> tidegate.v1.ListRulesRequest
+	9,  // 34: tidegate.v1.RuleService.ListPeers:input_type -> tidegate.v1.ListPeersRequest
+	14, // 35: tidegate.v1.RuleService.ReleaseRules:input_type -> tidegate.v1.ReleaseRulesRequest
+	5,  // 36: tidegate.v1.RuleService.ListRules:output_type -> tidegate.v1.ListRulesResponse
+	10, // 37: tidegate.v1.RuleService.ListPeers:output_type -> tidegate.v1.ListPeersResponse
+	15, // 38: tidegate.v1.RuleService.ReleaseRules:output_type -> tidegate.v1.ReleaseRulesResponse
+	36, // [36:39] is the sub-list for method output_type
+	33, // [33:36] is the sub-list for method input_type
+	33, // [33:33] is the sub-list for extension type_name
+	33, // [33:33] is the sub-list for extension extendee
+	0,  // [0:33] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_rule_proto_init() }

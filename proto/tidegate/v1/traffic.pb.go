@@ -1471,7 +1471,9 @@ type Assessment struct {
 	Line       *Line  `protobuf:"bytes,9,opt,name=line,proto3" json:"line,omitempty"`
 	// The upstream whose circuit is congested or, for an attack, whose full circuit explains it. The
 	// actions call_provider and check_circuit refer to it.
-	Upstream      string `protobuf:"bytes,110,opt,name=upstream,proto3" json:"upstream,omitempty"`
+	Upstream string `protobuf:"bytes,110,opt,name=upstream,proto3" json:"upstream,omitempty"`
+	// The CLI command with which advice ends, or empty if there is none.
+	Command       string `protobuf:"bytes,400,opt,name=command,proto3" json:"command,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1572,6 +1574,13 @@ func (x *Assessment) GetLine() *Line {
 func (x *Assessment) GetUpstream() string {
 	if x != nil {
 		return x.Upstream
+	}
+	return ""
+}
+
+func (x *Assessment) GetCommand() string {
+	if x != nil {
+		return x.Command
 	}
 	return ""
 }
@@ -4219,7 +4228,7 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"assessment\x12.\n" +
 	"\x04mark\x18\x82\x01 \x01(\v2\x19.tidegate.v1.IncidentMarkR\x04markB\x1a\n" +
 	"\x18_through_bits_per_secondB\x0f\n" +
-	"\r_passed_share\"\xa3\x02\n" +
+	"\r_passed_share\"\xbe\x02\n" +
 	"\n" +
 	"Assessment\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x1a\n" +
@@ -4233,7 +4242,8 @@ const file_tidegate_v1_traffic_proto_rawDesc = "" +
 	"mitigation\x12\x16\n" +
 	"\x06target\x18\b \x01(\tR\x06target\x12%\n" +
 	"\x04line\x18\t \x01(\v2\x11.tidegate.v1.LineR\x04line\x12\x1a\n" +
-	"\bupstream\x18n \x01(\tR\bupstream\"S\n" +
+	"\bupstream\x18n \x01(\tR\bupstream\x12\x19\n" +
+	"\acommand\x18\x90\x03 \x01(\tR\acommand\"S\n" +
 	"\x06Series\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x125\n" +
 	"\x05chart\x18\x02 \x01(\v2\x1f.tidegate.v1.GetTrafficResponseR\x05chart\"y\n" +

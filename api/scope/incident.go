@@ -1,19 +1,18 @@
 package scope
 
 import (
-	"slices"
+	"net/netip"
 
 	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/traffic/impact"
 	"github.com/tidegate/tidegate/policy/reason"
-	"github.com/tidegate/tidegate/policy/space"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// filterIncident returns the customer's view of an incident, or nil if the incident belongs to
+// FilterIncident returns the customer's view of an incident, or nil if the incident belongs to
 // another customer. It omits detectors, verdicts, people, and all data about other customers'
 // addresses.
-func (o *Customer) filterIncident(in *pb.Incident) *pb.Incident {
+func (o *Customer) FilterIncident(in *pb.Incident) *pb.Incident {
 	if in.GetCustomer() != string(o.ID) {
 		return nil
 	}
@@ -38,7 +37,7 @@ func (o *Customer) filterIncident(in *pb.Incident) *pb.Incident {
 			out.Mark.Reason = incident.NewAttack + " after a false alarm"
 		}
 	}
-	out.Targets = slices.DeleteFunc(slices.Clone(in.GetTargets()), func(t string) bool { return !o.ownsPrefix(t) })
+	out.Targets = o.ownTargets(in.GetTargets())
 	if len(out.GetTargets()) < len(in.GetTargets()) {
 		return out
 	}
@@ -53,11 +52,11 @@ func (o *Customer) filterIncident(in *pb.Incident) *pb.Incident {
 	return out
 }
 
-// filterIncidents applies filterIncident to a list, and drops the incidents of other customers.
+// filterIncidents applies FilterIncident to a list, and drops the incidents of other customers.
 func (o *Customer) filterIncidents(all []*pb.Incident) []*pb.Incident {
 	var out []*pb.Incident
 	for _, in := range all {
-		if own := o.filterIncident(in); own != nil {
+		if own := o.FilterIncident(in); own != nil {
 			out = append(out, own)
 		}
 	}
@@ -83,22 +82,22 @@ func (o *Customer) FilterAttackResponse(resp any) (any, error) {
 		return out, nil
 	case *pb.GetAttackResponse: // The request was already restricted to the customer.
 		return &pb.GetAttackResponse{
-			Summary: o.filterSummary(r.GetSummary()), Incident: o.filterIncident(r.GetIncident()), Earlier: r.GetEarlier(), Missing: r.GetMissing(), Read: r.GetRead(),
+			Summary: o.FilterSummary(r.GetSummary()), Incident: o.FilterIncident(r.GetIncident()), Earlier: r.GetEarlier(), Missing: r.GetMissing(), Read: r.GetRead(),
 		}, nil
 	case *pb.ListIncidentsResponse:
 		return &pb.ListIncidentsResponse{
 			Incidents: o.filterIncidents(r.GetIncidents()), NextPageToken: r.GetNextPageToken(), Missing: r.GetMissing(), Read: r.GetRead(),
 		}, nil
 	case *pb.GetIncidentResponse:
-		return &pb.GetIncidentResponse{Incident: o.filterIncident(r.GetIncident()), Missing: r.GetMissing(), Read: r.GetRead()}, nil
+		return &pb.GetIncidentResponse{Incident: o.FilterIncident(r.GetIncident()), Missing: r.GetMissing(), Read: r.GetRead()}, nil
 	}
 	return o.filterInventoryResponse(resp)
 }
 
-// filterSummary returns the customer's view of an attack summary, or nil if the attack targets
+// FilterSummary returns the customer's view of an attack summary, or nil if the attack targets
 // another customer. It omits routers and interfaces, and omits the traffic data if that may include
 // traffic to other customers' addresses.
-func (o *Customer) filterSummary(in *pb.AttackSummary) *pb.AttackSummary {
+func (o *Customer) FilterSummary(in *pb.AttackSummary) *pb.AttackSummary {
 	a := o.filterAttack(in.GetAttack())
 	if a == nil {
 		return nil
@@ -128,22 +127,18 @@ func (o *Customer) filterSummary(in *pb.AttackSummary) *pb.AttackSummary {
 // other customers whose prefixes lie inside the attack's targets. Only attacks that older versions
 // recorded have such samples.
 func (o *Customer) mayIncludeNestedCustomers(a *pb.Attack) bool {
-	c, ok := o.State.Customer(o.ID)
-	if migrated := len(a.GetAttackIds()) == 0; !migrated || !ok {
-		return false
+	var sampled []netip.Prefix
+	if int(a.GetTargetCount()) <= len(a.GetTargets()) { // Otherwise any official prefix may be a target.
+		sampled = incident.ParsePrefixes(a.GetTargets())
 	}
-	sampled := incident.ParsePrefixes(a.GetTargets())
-	if int(a.GetTargetCount()) > len(sampled) {
-		sampled = c.Official
-	}
-	return !space.Covered(space.Fewest(sampled), impact.OwnPrefixes(o.State, c))
+	return len(a.GetAttackIds()) == 0 && o.Space.HasNested(sampled)
 }
 
-// filterSummaries applies filterSummary to a list, and drops the attacks on other customers.
+// filterSummaries applies FilterSummary to a list, and drops the attacks on other customers.
 func (o *Customer) filterSummaries(all []*pb.AttackSummary) []*pb.AttackSummary {
 	var out []*pb.AttackSummary
 	for _, one := range all {
-		if own := o.filterSummary(one); own != nil {
+		if own := o.FilterSummary(one); own != nil {
 			out = append(out, own)
 		}
 	}

@@ -16,9 +16,9 @@ func TestApprovalUnknownToNodeHidesScrubberName(t *testing.T) {
 		{"dc1", "step 2 of 2, scrubber dc1", "step"},
 		{"dc1", `divert to "dc1" as the second step`, "step"},
 		{"dc1", "step 2 of 2, discard", "step 2 of 2, discard"},
-		{hiddenScrubber, "step 2 of 2, scrubber (undisclosed)", "step 2 of 2, scrubber (undisclosed)"},
+		{pb.UndisclosedScrubber, "step 2 of 2, scrubber (undisclosed)", "step 2 of 2, scrubber (undisclosed)"},
 	}
-	o := &Customer{ID: "uni-a", State: policy.NewState()}
+	o := New(policy.NewState(), "uni-a")
 	for _, tt := range tests {
 		got := o.FilterMitigation(&pb.Mitigation{
 			Id:       "M1",

@@ -27,20 +27,20 @@ func TestCustomerSeesOnlyItsOwnTraffic(t *testing.T) {
 		Traffic:     &pb.GetTrafficResponse{},
 		Composition: []*pb.Breakdown{{Dimension: "router"}, {Dimension: "source"}, {Dimension: "interface"}},
 	}
-	own := &Customer{ID: "uni-a", State: cluster.State()}
-	got := own.filterSummary(in)
+	own := New(cluster.State(), "uni-a")
+	got := own.FilterSummary(in)
 	if len(got.GetComposition()) != 1 || got.GetComposition()[0].GetDimension() != "source" {
 		t.Errorf("composition = %v, want only the dimension source", got.GetComposition())
 	}
 	if a := got.GetAttack(); a.GetExplanation() != "" || len(a.GetDetectors()) > 0 {
 		t.Errorf("attack = %v, want no explanation and no detectors", a)
 	}
-	if got := (&Customer{ID: "lab-b", State: cluster.State()}).filterSummary(in); got != nil {
-		t.Errorf("filterSummary() for another customer = %v, want nil", got)
+	if got := New(cluster.State(), "lab-b").FilterSummary(in); got != nil {
+		t.Errorf("FilterSummary() for another customer = %v, want nil", got)
 	}
 	in.Attack.Targets = append(in.Attack.Targets, "198.51.100.9/32")
-	if got := own.filterSummary(in); got.GetTraffic() != nil || len(got.GetComposition()) > 0 {
-		t.Errorf("filterSummary() with a foreign target = %v, want no traffic and no composition", got)
+	if got := own.FilterSummary(in); got.GetTraffic() != nil || len(got.GetComposition()) > 0 {
+		t.Errorf("FilterSummary() with a foreign target = %v, want no traffic and no composition", got)
 	}
 }
 
@@ -56,7 +56,7 @@ func TestMigratedSummaryHidesNestedCustomer(t *testing.T) {
 	if _, err := cluster.Node("n1").Write(t.Context(), controller.Command{By: "operator/ann", Reason: "test", Request: apply}); err != nil {
 		t.Fatal(err)
 	}
-	own := &Customer{ID: "uni-a", State: cluster.State()}
+	own := New(cluster.State(), "uni-a")
 	// The field shown states whether the composition is visible. A TargetCount above the number of
 	// targets means that the list is incomplete.
 	for name, row := range map[string]struct {
@@ -69,9 +69,9 @@ func TestMigratedSummaryHidesNestedCustomer(t *testing.T) {
 		"not migrated":               {&pb.Attack{Targets: []string{"203.0.113.0/24"}, AttackIds: []string{"a"}}, true},
 	} {
 		row.attack.Customer = "uni-a"
-		got := own.filterSummary(&pb.AttackSummary{Attack: row.attack, Composition: []*pb.Breakdown{{Dimension: "source"}}})
+		got := own.FilterSummary(&pb.AttackSummary{Attack: row.attack, Composition: []*pb.Breakdown{{Dimension: "source"}}})
 		if got == nil || (len(got.GetComposition()) > 0) != row.shown {
-			t.Errorf("%s: filterSummary() = %v, want a summary with composition shown = %v", name, got, row.shown)
+			t.Errorf("%s: FilterSummary() = %v, want a summary with composition shown = %v", name, got, row.shown)
 		}
 	}
 }

@@ -1,10 +1,10 @@
 // Package scope defines what a customer may see. It removes all other fields, records and error
-// details from the responses to a customer. The interceptors of package api apply it to every call.
+// details from the responses to a customer. The interceptors of package api apply it to every call,
+// and reports and emails for customers are built only from messages that have passed it.
 package scope
 
 import (
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 
@@ -21,7 +21,6 @@ import (
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 	"github.com/tidegate/tidegate/policy/record"
-	"github.com/tidegate/tidegate/policy/space"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -129,10 +128,23 @@ func ErrorForCaller(c auth.Caller, st *status.Status) error {
 	return apierror.WithReason(st.Code(), apierror.ReasonAskOperator, askOperatorText).Err()
 }
 
-// Customer filters responses down to the data that one customer may see.
+// Customer filters messages down to the data that one customer may see. Each filter copies the
+// permitted fields into a new message, so a field is hidden until it is listed.
 type Customer struct {
 	ID    inventory.CustomerID
-	State *policy.State
+	Space Space
+	// state is nil outside a node.
+	state *policy.State
+}
+
+// New returns the filter for a customer of the cluster state s.
+func New(s *policy.State, id inventory.CustomerID) *Customer {
+	return &Customer{ID: id, Space: stateSpace{s, id}, state: s}
+}
+
+// Mitigation returns the customer's view of a stored mitigation. o must come from New.
+func (o *Customer) Mitigation(m *record.Mitigation) *pb.Mitigation {
+	return o.FilterMitigation(convert.MitigationProto(o.state, m))
 }
 
 // visiblePrincipal returns a principal as the customer may see it: the full name for the customer's
@@ -184,14 +196,17 @@ func (o *Customer) FilterMitigation(in *pb.Mitigation) *pb.Mitigation {
 		return nil
 	}
 	out := &pb.Mitigation{
-		Id: in.GetId(), Customer: in.GetCustomer(), Origin: in.GetOrigin(), Policy: in.GetPolicy(), Vector: in.GetVector(), Targets: in.GetTargets(),
+		Id: in.GetId(), Customer: in.GetCustomer(), Origin: in.GetOrigin(), Policy: in.GetPolicy(), Vector: in.GetVector(), Targets: o.ownTargets(in.GetTargets()),
 		Action: in.GetAction(), Rules: in.GetRules(), Pieces: in.GetPieces(), Unprotected: in.GetUnprotected(), Rounded: in.GetRounded(),
 		Lifetime: in.GetLifetime(), Created: in.GetCreated(), Expires: in.GetExpires(), By: o.visiblePrincipal(in.GetBy()), ReasonCode: in.GetReasonCode(),
 		Phase: in.GetPhase(), End: in.GetEnd(), EndedAt: in.GetEndedAt(), EndedBy: o.visiblePrincipal(in.GetEndedBy()), RatePerRule: in.GetRatePerRule(),
 		Ladder: in.GetLadder(), Step: in.GetStep(), StepSince: in.GetStepSince(), NextStep: in.GetNextStep(), Next: in.GetNext(), Pulses: in.GetPulses(),
 		QuietTime: in.GetQuietTime(), EndsAt: in.GetEndsAt(), HeldUntil: in.GetHeldUntil(), ApprovedAt: in.GetApprovedAt(), BreakGlass: in.GetBreakGlass(),
 		BreakGlassUntil: in.GetBreakGlassUntil(), Spared: in.GetSpared(), Confidence: in.GetConfidence(), Collateral: in.GetCollateral(),
-		FalseAlarm: in.GetFalseAlarm(),
+		FalseAlarm: in.GetFalseAlarm(), Offline: in.GetOffline(), Matches: in.GetMatches(), RateShares: in.GetRateShares(), OnRequest: in.GetOnRequest(),
+	}
+	if len(out.GetTargets()) == 0 { // The reported targets are wider than the customer's prefixes.
+		out.Targets = in.GetPieces()
 	}
 	if o.isOwnPrincipal(in.GetBy()) {
 		out.Reason = in.GetReason()
@@ -221,9 +236,6 @@ func (o *Customer) FilterMitigation(in *pb.Mitigation) *pb.Mitigation {
 	return withoutScrubbers(out)
 }
 
-// hiddenScrubber replaces the name of a scrubber in responses to customers.
-const hiddenScrubber = "(undisclosed)"
-
 // withoutScrubbers returns a copy of m in which the names and redirect targets of scrubbers are
 // hidden. Like routers, scrubbers are not disclosed to customers.
 func withoutScrubbers(m *pb.Mitigation) *pb.Mitigation {
@@ -231,12 +243,12 @@ func withoutScrubbers(m *pb.Mitigation) *pb.Mitigation {
 	if m.GetAction().GetScrubber() != "" {
 		for i, r := range m.GetRules() {
 			match, _, _ := strings.Cut(r, " => ")
-			m.Rules[i] = match + " => scrubber " + hiddenScrubber
+			m.Rules[i] = match + " => scrubber " + pb.UndisclosedScrubber
 		}
 	}
 	hide := func(a *pb.Action) {
 		if a.GetScrubber() != "" {
-			a.Scrubber = hiddenScrubber
+			a.Scrubber = pb.UndisclosedScrubber
 		}
 	}
 	hide(m.GetAction())
@@ -254,15 +266,17 @@ func (o *Customer) describePendingApproval(m *pb.Mitigation) string {
 	if !namesScrubber(description, m) {
 		return description
 	}
-	id := new(convert.Violations).ParseMitigationID("id", m.GetId())
-	stored, ok := o.State.Mitigation(id)
+	if o.state == nil {
+		return m.GetAwaits().GetKind()
+	}
+	stored, ok := o.state.Mitigation(new(convert.Violations).ParseMitigationID("id", m.GetId()))
 	if !ok || stored.Asked() != description {
 		// This node does not have the request, so it cannot describe the request again.
 		return m.GetAwaits().GetKind()
 	}
 	hide := func(a attack.Action) attack.Action {
 		if a.Scrubber != "" {
-			return attack.Scrub(hiddenScrubber)
+			return attack.Scrub(pb.UndisclosedScrubber)
 		}
 		return a
 	}
@@ -284,7 +298,7 @@ func namesScrubber(text string, m *pb.Mitigation) bool {
 		names = append(names, step.GetAction().GetScrubber())
 	}
 	return slices.ContainsFunc(names, func(name string) bool {
-		return name != "" && name != hiddenScrubber && strings.Contains(text, name)
+		return name != "" && name != pb.UndisclosedScrubber && strings.Contains(text, name)
 	})
 }
 
@@ -296,7 +310,7 @@ func (o *Customer) filterAttack(in *pb.Attack) *pb.Attack {
 		return nil
 	}
 	out := &pb.Attack{
-		Customer: in.GetCustomer(), CustomerName: in.GetCustomerName(), Link: in.GetLink(), Vector: in.GetVector(), Targets: in.GetTargets(),
+		Customer: in.GetCustomer(), CustomerName: in.GetCustomerName(), Link: in.GetLink(), Vector: in.GetVector(), Targets: o.ownTargets(in.GetTargets()),
 		TargetCount: in.GetTargetCount(), BitsPerSecond: in.GetBitsPerSecond(), PacketsPerSecond: in.GetPacketsPerSecond(),
 		ThroughBitsPerSecond: in.ThroughBitsPerSecond, FirstReported: in.GetFirstReported(), LastReported: in.GetLastReported(),
 		State: in.GetState(), Mitigation: in.GetMitigation(), WhyCode: in.GetWhyCode(), Why: in.GetWhy(),
@@ -307,7 +321,6 @@ func (o *Customer) filterAttack(in *pb.Attack) *pb.Attack {
 	if mark := in.GetMark(); mark != nil {
 		out.Mark = &pb.IncidentMark{NotAnAttack: mark.GetNotAnAttack(), At: mark.GetAt()}
 	}
-	out.Targets = slices.DeleteFunc(slices.Clone(out.GetTargets()), func(t string) bool { return !o.ownsPrefix(t) })
 	if len(out.GetTargets()) < len(in.GetTargets()) {
 		// The attack also targets other customers' addresses, which must not be counted.
 		out.TargetCount = uint32(len(out.GetTargets()))
@@ -317,23 +330,12 @@ func (o *Customer) filterAttack(in *pb.Attack) *pb.Attack {
 	switch {
 	case in.GetState() == pb.AttackState_ATTACK_STATE_AWAITING:
 		out.Why = in.GetMitigation() + " awaits approval by the operator"
+	case in.GetWhyCode() == string(reason.Excepted):
+		out.Why = "the traffic falls under an exception"
 	case !slices.Contains(append(about, customerVisibleReasons()...), in.GetWhyCode()):
 		out.WhyCode, out.Why = apierror.ReasonAskOperator, askOperatorText
 	}
 	return out
-}
-
-// ownsPrefix reports whether prefix lies within an official prefix or a link of the customer.
-func (o *Customer) ownsPrefix(prefix string) bool {
-	p, err := netip.ParsePrefix(prefix)
-	if err != nil {
-		return false
-	}
-	if l := o.State.Lookup(p.Addr()); l.Protected && l.Protection.Kind == space.ExemptLink && l.Protection.Prefix.Bits() <= p.Bits() {
-		return l.Protection.Name == string(o.ID)
-	}
-	_, c, ok := o.State.Owner(p)
-	return ok && c.ID == o.ID
 }
 
 // filterLink returns the customer's view of a link's usage record, or nil if the link belongs to

@@ -56,7 +56,7 @@ func TestEscalatedMitigationReportsNextStepAndHoldTime(t *testing.T) {
 			}
 			s := policy.NewState()
 			got := convert.MitigationProto(s, m)
-			told := (&Customer{ID: "uni-a", State: s}).FilterMitigation(got)
+			told := New(s, "uni-a").FilterMitigation(got)
 			if got.GetNext() != row.want || told.GetNext() != row.want || (got.GetNextStep() == nil) != (row.want == 0) {
 				t.Errorf("next = %d at %v, and %d for the customer; want %d", got.GetNext(), got.GetNextStep(), told.GetNext(), row.want)
 			}
