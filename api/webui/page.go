@@ -293,6 +293,9 @@ func (d *Desk) writeErrorPage(w http.ResponseWriter, r *http.Request, u signin.U
 		t.Again, t.Unknown = r.PostForm, true
 	case c == codes.Unavailable, c == codes.DeadlineExceeded:
 		code, t.Title = http.StatusServiceUnavailable, "This node is temporarily unavailable"
+		if c == codes.DeadlineExceeded {
+			t.Text = "It did not answer in time. Reload the page, or open the web UI of another node."
+		}
 	default:
 		d.deps.Logger.Warn("web UI request failed", "path", r.URL.Path, "error", err)
 	}
