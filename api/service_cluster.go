@@ -178,6 +178,7 @@ func (s *Server) localStatus(p wanted.Part) *pb.LocalStatusResponse {
 	node.Unready = strings.Join(Unready(s.ctrl, &speaker), "; ")
 	node.Out = drainProto(st.NodeID, speaker.Out)
 	node.Level = uint32(policy.LevelMax)
+	node.Starting = st.Starting
 	node.Joining = st.Joining
 	node.Removed = st.Removed
 	node.Asn, node.RouterId = uint32(s.cfg.ASN), addressText(s.cfg.RouterID)

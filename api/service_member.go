@@ -21,6 +21,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/controller"
 	"github.com/tidegate/tidegate/internal/detect/rollout"
+	"github.com/tidegate/tidegate/internal/lib/sleep"
 	"github.com/tidegate/tidegate/policy"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/record"
@@ -77,13 +78,12 @@ func (s *Server) validateJoiningNode(ctx context.Context, m controller.Member) (
 	}
 	ctx, cancel := context.WithTimeout(ctx, joinCheckTimeout)
 	defer cancel()
-	resp, err := pb.NewMemberServiceClient(conn).LocalStatus(ctx, &pb.LocalStatusRequest{})
+	node, err := awaitStartedNode(ctx, pb.NewMemberServiceClient(conn))
 	if err != nil {
 		return refuse("at %s there is no node %s that is ready to join (%s): "+
 			"start it with a config file that lists the other members too; its certificate must name %s",
 			m.APIAddress, m.ID, delivery.DescribeCallFailure(ctx, err), auth.Identity{Role: auth.Member, Name: m.ID}.URI(s.cfg.Cluster))
 	}
-	node := resp.GetNode()
 	old, known := s.ctrl.State().Member(m.ID)
 	switch level := s.ctrl.State().Level(); {
 	case policy.Level(node.GetLevel()) < level:
@@ -103,6 +103,21 @@ func (s *Server) validateJoiningNode(ctx context.Context, m controller.Member) (
 			a.name, a.address, b.name, b.address)
 	}
 	return m.RaftAddress, nil
+}
+
+// awaitStartedNode returns the status of a node once it has opened its log. A node answers calls a
+// moment earlier, and a script may ask it to join right after starting it.
+func awaitStartedNode(ctx context.Context, member pb.MemberServiceClient) (*pb.Node, error) {
+	const interval = 50 * time.Millisecond
+	for {
+		resp, err := member.LocalStatus(ctx, &pb.LocalStatusRequest{})
+		if err != nil || !resp.GetNode().GetStarting() {
+			return resp.GetNode(), err
+		}
+		if err := sleep.For(ctx, interval); err != nil {
+			return nil, err
+		}
+	}
 }
 
 // CheckCalled returns an error unless address is a host:port at which other nodes can call this

@@ -98,6 +98,20 @@ func TestMemberCanJoinLeadAndBeRemoved(t *testing.T) {
 	}
 }
 
+// TestJoinWaitsForStartingNode checks that a node that has not opened its log yet is not mistaken for
+// one with data of its own.
+func TestJoinWaitsForStartingNode(t *testing.T) {
+	l := newLab(t, "n1", "n2", "n3")
+	l.loadSample()
+	admin := pb.NewClusterServiceClient(l.dial("n1", auth.Admin, "root"))
+	n3 := l.nodes["n3"]
+	n3.ctrl.Joining.Store(true)
+	n3.ctrl.StartingFor.Store(10)
+	if _, err := admin.Join(t.Context(), &pb.JoinRequest{RequestId: "j", Reason: "a new machine", Name: "n3", ApiAddress: n3.addr}); err != nil {
+		t.Errorf("Join() error = %v, want nil", err)
+	}
+}
+
 // TestJoinRequiresReachableRaftAddresses checks that a node can join only if it and the existing
 // members have raft addresses at which they can reach each other.
 func TestJoinRequiresReachableRaftAddresses(t *testing.T) {

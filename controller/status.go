@@ -37,6 +37,7 @@ type Status struct {
 	// routes from then on.
 	CaughtUp bool
 	Started  time.Time
+	Starting bool // raft does not run yet, so the node's membership is unknown
 	Joining  bool // waiting to be added as a member
 	// Waiting explains why a node that started without data, or was restored, does not take part
 	// yet. It is empty on other nodes.
@@ -88,6 +89,7 @@ func (c *Controller) Status() Status {
 	}
 	r := c.runtime.Load()
 	if r == nil {
+		st.Starting = true
 		return st
 	}
 	st.Term, st.CommitIndex = r.raft.CurrentTerm(), record.Index(r.raft.CommitIndex())

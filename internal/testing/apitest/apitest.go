@@ -136,6 +136,8 @@ type Controller struct {
 	Cut atomic.Bool
 	// Joining simulates a node that is waiting to be added to the cluster.
 	Joining atomic.Bool
+	// StartingFor is the number of further calls of Status in which the node has not opened its log.
+	StartingFor atomic.Int64
 	// Unconfirmed simulates a restored node that waits for a leader.
 	Unconfirmed atomic.Bool
 	// RaftAddress, if set, overrides this node's own raft address in the result of Members.
@@ -324,7 +326,8 @@ func (n *Controller) Status() controller.Status {
 		st.CaughtUp = false
 		st.SinceLeaderContact = -1
 	}
-	st.Joining = n.Joining.Load()
+	st.Starting = n.StartingFor.Add(-1) >= 0
+	st.Joining = n.Joining.Load() && !st.Starting
 	if s := n.Applied.Load(); s != nil {
 		st.AppliedIndex = s.Index()
 	}

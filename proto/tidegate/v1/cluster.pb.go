@@ -62,6 +62,8 @@ type Node struct {
 	Level uint32 `protobuf:"varint,100,opt,name=level,proto3" json:"level,omitempty"`
 	// Joining is true while the node waits to be made a member.
 	Joining bool `protobuf:"varint,101,opt,name=joining,proto3" json:"joining,omitempty"`
+	// Starting is true until the node has opened its log. It does not know yet whether it is a member.
+	Starting bool `protobuf:"varint,111,opt,name=starting,proto3" json:"starting,omitempty"`
 	// Removed says that the node was removed, by whom and when; empty: it was not.
 	Removed string `protobuf:"bytes,102,opt,name=removed,proto3" json:"removed,omitempty"`
 	// Router_id and bgp_address are those by which routers tell the node from others; bgp_address is empty when the kernel chooses.
@@ -282,6 +284,13 @@ func (x *Node) GetLevel() uint32 {
 func (x *Node) GetJoining() bool {
 	if x != nil {
 		return x.Joining
+	}
+	return false
+}
+
+func (x *Node) GetStarting() bool {
+	if x != nil {
+		return x.Starting
 	}
 	return false
 }
@@ -1868,7 +1877,7 @@ var File_tidegate_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_tidegate_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x19tidegate/v1/cluster.proto\x12\vtidegate.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1btidegate/v1/detection.proto\x1a\x1ctidegate/v1/mitigation.proto\x1a\x1ftidegate/v1/qualification.proto\x1a\x16tidegate/v1/rule.proto\"\xce\n" +
+	"\x19tidegate/v1/cluster.proto\x12\vtidegate.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1btidegate/v1/detection.proto\x1a\x1ctidegate/v1/mitigation.proto\x1a\x1ftidegate/v1/qualification.proto\x1a\x16tidegate/v1/rule.proto\"\xea\n" +
 	"\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12!\n" +
@@ -1898,7 +1907,8 @@ const file_tidegate_v1_cluster_proto_rawDesc = "" +
 	"\x12certificate_serial\x18, \x01(\tR\x11certificateSerial\x121\n" +
 	"\x14certificate_warnings\x18- \x03(\tR\x13certificateWarnings\x12\x14\n" +
 	"\x05level\x18d \x01(\rR\x05level\x12\x18\n" +
-	"\ajoining\x18e \x01(\bR\ajoining\x12\x18\n" +
+	"\ajoining\x18e \x01(\bR\ajoining\x12\x1a\n" +
+	"\bstarting\x18o \x01(\bR\bstarting\x12\x18\n" +
 	"\aremoved\x18f \x01(\tR\aremoved\x12\x1b\n" +
 	"\trouter_id\x18g \x01(\tR\brouterId\x12\x1f\n" +
 	"\vbgp_address\x18h \x01(\tR\n" +
