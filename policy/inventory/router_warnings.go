@@ -41,11 +41,9 @@ func (d *Router) Caution(clusterASN flowspec.ASN) string {
 	}
 	external := clusterASN != 0 && d.ASN != clusterASN
 	if external && d.Kind() == wanted.RTBH && d.Multihop <= 1 {
-		return fmt.Sprintf("%s may drop every blackhole route: "+
-			"over a direct eBGP session BIRD, and Junos by default, reject a next hop that is not directly connected "+
-			"(RFC 4271 section 5.1.3), and the next hop of blackhole routes is the router's discard address; "+
-			"configure the session as multihop on the router and write multihop: 2, or "+
-			"have the router accept the next hop (Junos: accept-remote-nexthop)", d.Name)
+		return fmt.Sprintf("%s has a direct eBGP session, so it must accept the next hop of blackhole routes, "+
+			"which is not directly connected (RFC 4271 section 5.1.3): tidegate router setup configures that; "+
+			"if you configure the router by hand, make the session multihop and write multihop: 2", d.Name)
 	}
 	return ""
 }

@@ -270,12 +270,9 @@ func (p *configWriter) hasOffLinkNextHop() bool {
 	return p.carriesBlackholes() && !p.isIBGP() && p.multihopTTL() == 0
 }
 
-// addMultihopTodo asks the operator to use a multihop session. It is for formats that have no
-// setting to accept an off-link next hop.
-func (p *configWriter) addMultihopTodo() {
-	p.addTodo("multihop: a single-hop eBGP session may reject the blackhole next hop, which is not directly connected; " +
-		"set multihop: 2 in the Router document and generate this configuration again")
-}
+// offLinkTTL is the TTL that makes a session multihop on the router's side, for formats that have no
+// other setting to accept an off-link next hop. The nodes' packets arrive with their TTL of 1.
+const offLinkTTL = 2
 
 // sessionTimers returns the keepalive interval and the hold time in seconds. ok is false if the
 // Router document sets no hold time.

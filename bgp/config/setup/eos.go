@@ -116,7 +116,8 @@ func (p *configWriter) writeEOSPeerGroup() {
 	case hops > 0:
 		p.writeLine("   neighbor %s ebgp-multihop %d", p.name, hops)
 	case p.hasOffLinkNextHop():
-		p.addMultihopTodo()
+		p.addCommentOnce(whyOffLink)
+		p.writeLine("   neighbor %s ebgp-multihop %d", p.name, offLinkTTL)
 	}
 	if keepalive, hold, ok := p.sessionTimers(); ok {
 		p.addCommentOnce(whyHoldTime)

@@ -10,6 +10,9 @@ import (
 // own entries may precede them.
 const srosOffset = 10000
 
+// srosFilterID is the ID of the filters that embed the FlowSpec rules. Package acl uses higher ones.
+const srosFilterID = 59_999
+
 // srosDefaultFilterSize is the number of FlowSpec rules that an SR OS filter holds by default.
 const srosDefaultFilterSize = 512
 
@@ -74,7 +77,8 @@ func (p *configWriter) writeSROSPeerGroup() {
 	case hops > 0:
 		set("multihop %d", hops)
 	case p.hasOffLinkNextHop():
-		p.addMultihopTodo()
+		p.addCommentOnce(whyOffLink)
+		set("multihop %d", offLinkTTL)
 	}
 	if _, hold, ok := p.sessionTimers(); ok {
 		p.addCommentOnce(whyHoldTime)
@@ -121,7 +125,9 @@ func (p *configWriter) srosEnableOnInterfaces() {
 			p.writeLine(`/configure router "Base" flowspec %s-filter-max-size %d`, ipKeyword(f), p.MaxPrefix)
 		}
 	}
+	p.addComment("Change the filter-id if another filter has it. Omit its line if the filter exists, or if md-auto-id assigns the IDs.")
 	for _, f := range p.families() {
+		p.writeLine(`/configure filter %s-filter "%s" filter-id %d`, ipKeyword(f), p.name, srosFilterID)
 		p.writeLine(`/configure filter %s-filter "%s" default-action accept`, ipKeyword(f), p.name)
 		p.writeLine(`/configure filter %s-filter "%s" embed flowspec offset %d router-instance "Base"`, ipKeyword(f), p.name, srosOffset)
 	}
