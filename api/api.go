@@ -147,6 +147,8 @@ type Config struct {
 	// warnings that require the AS number.
 	ASN      flowspec.ASN
 	RouterID netip.Addr // this node's BGP router ID
+	// Contact tells providers how to reach the operator, unless their Upstream document does.
+	Contact string
 	// BGPAddress and BGPIPv6 are the source addresses of this node's BGP sessions. RTBHAddress and
 	// RTBHIPv6 apply to blackhole sessions, and UpstreamAddress and UpstreamIPv6 to upstream
 	// sessions. Each has the same meaning as in bgp.Config, and is zero if it is not configured.
@@ -236,6 +238,9 @@ type Deps struct {
 	// Letters renders the emails that inform customers about traffic from their link addresses. It
 	// is nil if this node does not send these emails.
 	Letters *mail.Texts
+	// CheckDelivery returns an error if this node lacks the settings to deliver a request to a provider.
+	// It may be nil.
+	CheckDelivery func(record.ProviderDelivery) error
 	// TestAlert sends a test alert to this node's alert receivers. It is nil if the node has none.
 	TestAlert func(ctx context.Context, severity, by string) []*pb.AlertDelivery
 	// Settings compares the members' shared settings, and relays their alerts. It may be nil.

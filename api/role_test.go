@@ -93,6 +93,8 @@ var rolesByMethod = map[string]string{
 	"/tidegate.v1.LinkService/GetLink":                               ".aov.pf.",
 	"/tidegate.v1.LinkService/PlanLinks":                             ".ao.....",
 	"/tidegate.v1.LinkService/FilterLinks":                           ".ao.....",
+	"/tidegate.v1.TransitService/SendProviderRequest":                ".ao.....",
+	"/tidegate.v1.TransitService/ListProviderRequests":               ".aov.p..",
 	"/tidegate.v1.LinkService/NotifyLinks":                           ".ao.....",
 	"/tidegate.v1.MemberService/LocalStatus":                         "m.......",
 	"/tidegate.v1.MemberService/GetSettings":                         "m.......",

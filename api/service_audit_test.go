@@ -102,6 +102,7 @@ func unaudited() map[string]string {
 		pb.ClusterService_Remove_FullMethodName:                    "the same",
 		pb.ClusterService_TransferLeader_FullMethodName:            "the same",
 		pb.ClusterService_FinalizeLevel_FullMethodName:             "changes nothing in a new cluster: see controller's TestFinalizeStartsAuditChainOnOldLog",
+		pb.TransitService_SendProviderRequest_FullMethodName:       "needs a provider: see TestRequestIsSentAsShownAndOnlyOnce",
 		pb.LinkService_NotifyLinks_FullMethodName:                  "needs contacts and link traffic: see TestNotifyLinks",
 		pb.MitigationService_RemoveException_FullMethodName:        "needs an exception: see TestWithdrawAsLegitimateCreatesException",
 		pb.ExceptionService_AddException_FullMethodName:            "needs level 6: see TestPlannedExceptionIsValidatedAndSentWhenDue",

@@ -52,6 +52,9 @@ func (s *inventoryService) planProto(before *policy.State, p *decide.ApplyPlan, 
 		return nil
 	}
 	for _, d := range docs {
+		if u, ok := d.(*inventory.Upstream); ok {
+			out.Cautions = append(out.Cautions, s.undeliverableText(u)...)
+		}
 		if r, ok := d.(*inventory.Router); ok {
 			if caution := r.Caution(s.cfg.ASN); caution != "" {
 				out.Cautions = append(out.Cautions, caution)

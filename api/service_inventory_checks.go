@@ -69,10 +69,15 @@ func sendsQueryInClear(check inventory.HealthCheck) bool {
 	return err == nil && plaintext.CheckURL(u, false, "") != nil // An invalid URL is never requested.
 }
 
-// refusableDocumentAdvice names the stored routers, scrubbers and exceptions that would be refused if
-// they were sent again. They keep their stored meaning.
+// refusableDocumentAdvice names the stored routers, upstreams, scrubbers and exceptions that would be
+// refused if they were sent again. They keep their stored meaning.
 func refusableDocumentAdvice(st *policy.State, clusterASN flowspec.ASN) []*pb.Advice {
-	var routers, scrubbers, exceptions []string
+	var routers, upstreams, scrubbers, exceptions []string
+	for u := range st.Upstreams() {
+		if len(st.CheckEdgeRouters(u)) > 0 {
+			upstreams = append(upstreams, u.Name)
+		}
+	}
 	for r := range st.Routers() {
 		if len(r.CheckSession(clusterASN)) > 0 {
 			routers = append(routers, r.Name)
@@ -93,6 +98,9 @@ func refusableDocumentAdvice(st *policy.State, clusterASN flowspec.ASN) []*pb.Ad
 		collectorhealth.NewAdvice("router_needs_ibgp", routers,
 			"Routers whose documents need iBGP, but which are in another AS than the nodes: %s. "+
 				"They drop or leak routes, and tidegate apply refuses these documents. tidegate peers says what to change."),
+		collectorhealth.NewAdvice("upstream_unfit_for_routers", upstreams,
+			"Upstreams with a tag of another network's AS, or with a diverted prefix that no session of its address family carries: %s. "+
+				"tidegate apply refuses these documents. Use a community of your own AS, and list a neighbour for each family."),
 		collectorhealth.NewAdvice("health_check_in_clear", scrubbers,
 			"Scrubbers whose health check sends a query, which may hold a token, in clear: %s. "+
 				"tidegate apply refuses these documents. Use https, or remove the query."),

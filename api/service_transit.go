@@ -8,6 +8,9 @@ import (
 	"slices"
 	"sync"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"github.com/tidegate/tidegate/api/apierror"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
@@ -43,7 +46,7 @@ func (s *transitService) AnalyzeTransit(ctx context.Context, req *pb.AnalyzeTran
 		return analyze(ctx)
 	}
 	fromLeader, err := runOnLeader(ctx, s.Server, pb.TransitService_AnalyzeTransit_FullMethodName, req, analyze)
-	if _, leads, _ := s.ctrl.Leader(); leads || ctx.Err() != nil || (err == nil && fromLeader.GetUnknown() == "") {
+	if _, leads, _ := s.ctrl.Leader(); leads || ctx.Err() != nil || status.Code(err) == codes.InvalidArgument || (err == nil && fromLeader.GetUnknown() == "") {
 		return fromLeader, err
 	}
 	own, ownErr := analyze(ctx)
@@ -66,11 +69,22 @@ func (s *transitService) analyzeTransit(ctx context.Context, req *pb.AnalyzeTran
 	analysis := s.deps.Transit.Analyze(ctx, u)
 	out := transitAnalysisProto(analysis)
 	out.Read = s.readInfo(st)
-	out.Request = analysis.RequestText()
-	if f := cmp.Or(req.GetFormat(), textFormat); f != textFormat {
-		out.Request = analysis.Configuration(acl.Format(f))
-	} else if out.GetRequest() == "" {
-		out.Request = s.deps.Traffic.ProviderRequestFromReports(st, u.Name, s.deps.Now())
+	if who, known := auth.CallerFrom(ctx); known && who.Role == auth.Member {
+		return out, nil // The leader writes the request itself.
+	}
+	request := s.requestFor(st, u, analysis)
+	out.Filters = transitAnalysisProto(request).GetFilters()
+	out.Recipients = recipientsOf(u)
+	out.Request = request.RequestText()
+	if f := cmp.Or(req.GetFormat(), textFormat); f != textFormat && (analysis.Unknown == "" || out.GetRequest() != "") {
+		if out.Request, err = request.Configuration(acl.Format(f)); err != nil {
+			v := &convert.Violations{}
+			v.Add("format", err.Error(), "use the format text")
+			return nil, v.Err()
+		}
+	}
+	if out.GetRequest() != "" {
+		out.Notes = append(out.Notes, s.requestNotes(u, request.Requester)...)
 	}
 	if analysis.Unknown != "" && out.GetRequest() != "" {
 		out.Notes = append(out.Notes, "the request contains only the rules against reported attacks on official prefixes, because "+analysis.Unknown)
@@ -85,12 +99,14 @@ func (s *Server) addCircuitRequests(ctx context.Context, attacks ...*pb.Attack) 
 	if who, known := auth.CallerFrom(ctx); !known || who.Role == auth.Customer {
 		return
 	}
+	st := s.ctrl.State()
 	for _, a := range attacks {
 		if len(a.GetTransits()) != 1 {
 			continue // Each circuit has a request of its own.
 		}
-		if analysis := s.deps.Transit.Latest(a.GetTransits()[0]); len(analysis.Filters) > 0 {
-			a.ProviderRequest = analysis.RequestText()
+		u, known := st.Upstream(a.GetTransits()[0])
+		if analysis := s.deps.Transit.Latest(a.GetTransits()[0]); known && len(analysis.Filters) > 0 {
+			a.ProviderRequest = s.requestFor(st, u, analysis).RequestText()
 		}
 	}
 }
@@ -132,6 +148,9 @@ func transitAnalysisProto(a *transit.Analysis) *pb.AnalyzeTransitResponse {
 	if a.HasBaseline {
 		out.UsualBitsPerSecond = new(a.Usual)
 	}
+	for _, v := range a.Vectors {
+		out.Vectors = append(out.Vectors, string(v))
+	}
 	for _, f := range a.Floods {
 		flood := &pb.TransitFlood{
 			Owner: string(f.Owner), Targets: convert.PrefixText(f.Targets), Match: f.Match.String(), Vector: string(f.Vector),
@@ -144,7 +163,7 @@ func transitAnalysisProto(a *transit.Analysis) *pb.AnalyzeTransitResponse {
 	}
 	for _, f := range a.Filters {
 		one := &pb.TransitFilter{Rule: display.RoundRates(f.Rule().String()), BitsPerSecond: f.Rate}
-		if a.HasBaseline {
+		if a.HasBaseline && (f.Cost > 0 || !f.TargetsLaterFragments()) {
 			one.CostBitsPerSecond = new(f.Cost)
 		}
 		out.Filters = append(out.Filters, one)
@@ -207,6 +226,9 @@ func transitAnalysisFromProto(in *pb.AnalyzeTransitResponse) (*transit.Analysis,
 		Upstream: in.GetUpstream(), From: in.GetFrom().AsTime(), To: in.GetTo().AsTime(), Notes: in.GetNotes(),
 		Received: in.GetReceivedBitsPerSecond(), Unexplained: in.GetUnexplainedBitsPerSecond(),
 		Usual: in.GetUsualBitsPerSecond(), HasBaseline: in.UsualBitsPerSecond != nil,
+	}
+	for _, v := range in.GetVectors() {
+		out.Vectors = append(out.Vectors, attack.Vector(v))
 	}
 	for _, f := range in.GetFloods() {
 		flood, err := transitFloodFromProto(f)

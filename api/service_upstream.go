@@ -185,6 +185,7 @@ func (s *upstreamService) upstreamStatuses(ctx context.Context, loads []record.L
 			cautions = append(cautions, problems...)
 		}
 		one.Incident = s.circuitIncident(u.Name)
+		one.Request = s.currentProviderProgress(st, u, loads)
 		one.Caution = strings.Join(cautions, "; ")
 		for _, r := range asked[u.Name][:min(len(asked[u.Name]), maxListedRoutes)] {
 			one.Asked = append(one.Asked, upstreamRouteProto(r))

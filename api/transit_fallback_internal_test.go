@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/incident/transit"
+	"github.com/tidegate/tidegate/policy/attack"
 )
 
 // TestTransitAnalysisSurvivesConversion checks that another node's analysis keeps its rate limits,
@@ -18,7 +19,8 @@ func TestTransitAnalysisSurvivesConversion(t *testing.T) {
 	everything := flowspec.Match{Family: flowspec.IPv6}
 	analysis := &transit.Analysis{
 		Upstream: "transit-a", From: time.Unix(10, 0), To: time.Unix(20, 0), HasBaseline: true, Usual: 4e9,
-		Floods: []transit.Flood{{Targets: []netip.Prefix{target}, Match: everything, Rate: 6e9}},
+		Vectors: []attack.Vector{attack.VectorNTPAmplification},
+		Floods:  []transit.Flood{{Targets: []netip.Prefix{target}, Match: everything, Rate: 6e9}},
 		Filters: []transit.Filter{
 			{Destination: target, Match: everything, Limit: 3.929e9, Cost: 1e6},
 			{Destination: target, Match: everything, Limit: 123456, InPackets: true},

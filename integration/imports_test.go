@@ -303,7 +303,7 @@ var layers = []layer{
 		"bgp/flowspec", "internal/traffic/signature", "internal/flow", "internal/flow/capture", "policy", "policy/inventory", "internal/lib/format", "policy/space", "proto/tidegate/v1",
 	}},
 	{path: "internal/notify", may: []string{
-		"internal/notify/mail", "policy/attack", "policy/decide", "proto/tidegate/v1",
+		"internal/notify/mail", "internal/incident/transit", "policy/attack", "policy/decide", "proto/tidegate/v1",
 		"internal/display/manual", "internal/monitor/collectorhealth", "internal/monitor/members", "bgp/wanted",
 		"controller", "internal/monitor/certwatch", "internal/lib/format", "internal/incident", "internal/lib/signing",
 		"policy", "policy/inventory", "policy/reason",

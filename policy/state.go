@@ -119,6 +119,8 @@ type State struct {
 
 	mailedAlerts table.Table[*PutMailedAlert] // by fingerprint and address
 
+	providerRequests table.Table[*PutProviderRequest] // by upstream, then number
+
 	qualifications   table.Table[*PutQualification] // by router
 	qualificationRun *record.QualificationRun
 
@@ -288,7 +290,7 @@ func (s *State) commit() {
 		&s.groupRoutes, &s.entries,
 		&s.unansweredCounts, &s.startRates.minute.counts, &s.startRates.hour.counts,
 		&s.quarantines, &s.tokens, &s.tokensByEnd, &s.members, &s.quarantinedRules, &s.signInRevocations, &s.revokedCertificates,
-		&s.scrubbers, &s.exceptions, &s.mailedAlerts, &s.qualifications, &s.modes, &s.legacyConfidence,
+		&s.scrubbers, &s.exceptions, &s.mailedAlerts, &s.qualifications, &s.modes, &s.legacyConfidence, &s.providerRequests,
 		&s.ledger, &s.linkPlans, &s.linkBlocks, &s.letters, &s.queuedLetters,
 		&s.results, &s.resultsByTime, &s.requests, &s.openRequests, &s.closedRequests,
 	} {

@@ -81,6 +81,8 @@ func recordTag(r Record) byte { //nolint:gocyclo // a flat table with one case f
 		return 153
 	case *PutMailedAlert:
 		return 170
+	case *PutProviderRequest:
+		return 171
 	case *PutQualification:
 		return 180
 	case *PutQualificationRun:

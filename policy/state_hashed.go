@@ -72,6 +72,7 @@ var (
 		reflect.TypeFor[*PutException]():       "PutException",
 		reflect.TypeFor[*PutMailedAlert]():     "PutMailedAlert",
 
+		reflect.TypeFor[*PutProviderRequest]():  "PutProviderRequest",
 		reflect.TypeFor[*PutQualification]():    "PutQualification",
 		reflect.TypeFor[*PutQualificationRun](): "PutQualificationRun",
 		reflect.TypeFor[*PutDetectionMode]():    "PutDetectionMode",
@@ -119,6 +120,9 @@ var (
 		{record.ExceptionBounds{}, ""},
 		{record.MailedAlert{}, ""},
 		{PutMailedAlert{}, ""},
+		{record.ProviderRequest{}, ""},
+		{record.ProviderDelivery{}, ""},
+		{PutProviderRequest{}, ""},
 		{record.Qualification{}, ""},
 		{record.CheckResult{}, ""},
 		{PutQualification{}, ""},

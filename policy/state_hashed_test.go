@@ -23,7 +23,7 @@ func TestChangeTypeHashNamesAreCompleteAndStable(t *testing.T) {
 		PutQuarantine EndQuarantine BeginAudit PutToken RevokeToken PutLevel PutMember RemoveMember MoveLeader PutUnborne
 		EndUnborne NoteDifferences RevokeSignIns RevokeCertificate NoteMailed NoteLinkDay PutLinks PutLinkPlan
 		PutLinkBlock PutLetter PutScrubberStatus PutException PutMailedAlert PutQualification PutQualificationRun
-		PutDetectionMode PutLegacyConfidence`)
+		PutDetectionMode PutLegacyConfidence PutProviderRequest`)
 	hashedtest.CheckNames(t, policy.HashedNames, want, "applyTo")
 }
 

@@ -122,6 +122,7 @@ func (s *State) snapshotSections() []snapshotSection {
 		tableSection(&s.revokedCertificates, asRecord),
 		tableSection(&s.mailedAlerts, asRecord),
 		tableSection(&s.exceptions, asRecord),
+		tableSection(&s.providerRequests, asRecord),
 	}
 }
 

@@ -205,3 +205,8 @@ func (s *State) AwaitedCircuits(m *record.Mitigation) []string {
 	}
 	return out
 }
+
+// CheckEdgeRouters returns the conflicts between an upstream and the documents of its routers.
+func (s *State) CheckEdgeRouters(d *inventory.Upstream) []reason.Violation {
+	return s.inv.CheckEdgeRouters(d)
+}

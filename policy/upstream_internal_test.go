@@ -207,15 +207,6 @@ func TestIneffectiveUpstreamConfigGetsWarning(t *testing.T) {
 			a,
 			[]string{"it accepts no prefix longer than /64"},
 		},
-		{
-			"a tag of another AS",
-			[]inventory.Document{edgeRouter("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.Tag = "3320:1" })},
-			a,
-			[]string{"has the tag 3320:1 of AS 3320"},
-		},
-		{
-			"a tag of a private ASN", []inventory.Document{edgeRouter("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.Tag = "64999:1" })}, a, nil,
-		},
 		{"a router without an upstream", []inventory.Document{edgeRouter("e1", "192.0.2.31")}, ref(inventory.KindRouter, "e1"), []string{"router e1 has carries: upstream but receives no routes"}},
 		{"the router's upstream is deleted", []inventory.Document{edgeRouter("e1", "192.0.2.31")}, a, []string{"router e1 has carries: upstream but receives no routes"}},
 		{"something else changes", []inventory.Document{only4, upstream("a", 1, "e1"), edgeRouter("e9", "192.0.2.39")}, ref(inventory.KindCustomer, "c"), nil},

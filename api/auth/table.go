@@ -100,6 +100,9 @@ func Table() Rights {
 		pb.TransitService_AnalyzeTransit_FullMethodName: {Roles: []Role{Member, Admin, Operator, Viewer, Approver}}, // The leader asks its followers.
 		pb.ScrubberService_ListScrubbers_FullMethodName: {Roles: readers},
 
+		pb.TransitService_SendProviderRequest_FullMethodName:  {Roles: operators, Forward: ForwardAlways},
+		pb.TransitService_ListProviderRequests_FullMethodName: {Roles: readers, Forward: ForwardAlways},
+
 		pb.ExceptionService_AddException_FullMethodName: {Roles: operators, Forward: ForwardIfNeeded},
 
 		pb.RolloutService_GetTrial_FullMethodName: {Roles: readers},

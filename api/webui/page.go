@@ -53,7 +53,7 @@ func allPages() []*page {
 	return []*page{
 		homePage(), attacksPage(), attackPage(), attackLookupPage(), mitigationHistoryPage(), mitigationsPage(), startPage(), changePage(), suggestPage(), approvalsPage(),
 		searchPage(), customerPage(), linksPage(), linkPage(), linkEmailsPage(), routersPage(), detectionPage(), policiesPage(), auditPage(),
-		exceptionsPage(), incidentsPage(), incidentPage(), circuitPage(), providerRequestPage(), reportsPage(), rolloutPage(),
+		exceptionsPage(), incidentsPage(), incidentPage(), circuitPage(), providerRequestPage(), sentRequestsPage(), reportsPage(), rolloutPage(),
 	}
 }
 

@@ -18,12 +18,13 @@ func TestNewDiversionPrefixOrOriginNeedsRPKIData(t *testing.T) {
 ---
 {kind: Upstream, name: centre, asn: 64520, tag: "65001:9100", routers: [{router: divert}], diverts: [100.64.0.0/24]}
 `
-	const refusal = "cannot list 100.64.0.0/24 in diverts"
+	const refusal = "in diverts without a check of the ROA"
 	vrps := filepath.Join(t.TempDir(), "vrps.json")
 	// The ROA authorizes the AS of the router "divert" to originate the diverted prefix.
 	if err := os.WriteFile(vrps, []byte(`{"roas": [{"asn": 65001, "prefix": "100.64.0.0/24", "maxLength": 24}]}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	legacy := strings.Replace(documents, "[100.64.0.0/24]", "[100.64.0.0/24, 100.64.1.0/24]", 1)
 	s := newShell(t)
 	apply := []string{"apply", "-f", "-"}
 	for _, step := range []struct {
@@ -37,6 +38,11 @@ func TestNewDiversionPrefixOrOriginNeedsRPKIData(t *testing.T) {
 		{"an apply with the file", documents, []string{"apply", "-f", "-", "--vrps", vrps}, 0, "3 documents added"},
 		{"the same documents", documents, apply, 0, ""},
 		{"another origin", strings.Replace(documents, "asn: 65001,", "asn: 65002,", 1), apply, 3, refusal},
+		{"a plan of a prefix without a ROA", legacy, []string{"plan", "-f", "-", "--vrps", vrps}, 0, "no ROA covers 100.64.1.0/24"},
+		{"an unconfirmed apply of it", legacy, []string{"apply", "-f", "-", "--vrps", vrps}, 3, "confirm it with --allow-no-roa"},
+		{"a confirmed apply", legacy, []string{"apply", "-f", "-", "--vrps", vrps, "--allow-no-roa"}, 0, "1 document"},
+		{"the same again", legacy, []string{"apply", "-f", "-", "--vrps", vrps}, 0, "no ROA covers"},
+		{"a stated origin", strings.Replace(legacy, "asn: 64520,", "asn: 64520, origin_asn: 64520,", 1), apply, 3, refusal},
 		{"a start", "", []string{"mitigation", "start", "--target", "100.64.0.7", "--upstream", "centre", "--reason", "full"}, 0, "ROA is not checked"},
 		{"a withdrawal of all", "", []string{"mitigation", "withdraw-all", "--reason", "over"}, 0, "ends the diversion of M1"},
 	} {

@@ -77,6 +77,10 @@ func (f *Facts) checkCircuits() *Part {
 		case IsCongested(u):
 			problem := Problem{Severity: Urgent, Text: congestionText(u), Command: command, Incident: u.GetIncident().GetId()}
 			p.add(problem.withAdvice(u.GetIncident().GetAssessment().GetSentence(), congestionAdvice(u)))
+		case u.GetRequest().GetAdvice() != "":
+			problem := Problem{Severity: Warning, Text: "a request to " + u.GetName() + " needs attention", Command: "tidegate upstream show " + u.GetName()}
+			text, next := display.NextStep(u.GetRequest())
+			p.add(problem.withAdvice("", step{text, next}))
 		case isUnmeasured(u):
 			p.add(Problem{Severity: Warning, Text: "circuit " + u.GetName() + " cannot be checked", Advice: display.Sentence(u.GetCaution()), Command: command})
 		}

@@ -192,6 +192,10 @@ func (store *Store) updateCircuits(s *policy.State, readings []CircuitReading, n
 		}
 		if r := t.open[k]; r != nil && (filled || isCircuitIncidentOngoing(r.overview)) {
 			t.updateCircuit(r, c)
+			t.adviseSending(r.overview, c.Upstream)
+			changed = true
+		}
+		if r := t.open[k]; r != nil && t.logProviderRequests(r) {
 			changed = true
 		}
 	}

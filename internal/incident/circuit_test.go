@@ -215,7 +215,7 @@ func TestProviderRequestCoversAllReportedAttacks(t *testing.T) {
 		w.report("d", target, attack.VectorDNSAmplification, 4, attack.SignalStart, target)
 	}
 	w.holdLoad(10, 5*time.Second)
-	request := w.store.ProviderRequestFromReports(w.State(), "transit-a", w.now)
+	request := w.store.ProviderRequestFromReports(w.State(), "transit-a", w.now).RequestText()
 	for _, target := range targets {
 		if want := "dst " + target + " proto udp sport 53"; !strings.Contains(request, want) {
 			t.Errorf("ProviderRequestFromReports() = %q, want it to contain %q", request, want)
@@ -236,7 +236,7 @@ func TestProviderRequestNamesEachVectorAndUnfilteredTarget(t *testing.T) {
 	w.report("d", "customer", attack.VectorDNSAmplification, 4, attack.SignalStart, victim)
 	w.report("d", "backbone", attack.VectorNTPAmplification, 4, attack.SignalStart, "198.19.8.1/32")
 	w.holdLoad(10, 5*time.Second)
-	request := w.store.ProviderRequestFromReports(w.State(), "transit-a", w.now)
+	request := w.store.ProviderRequestFromReports(w.State(), "transit-a", w.now).RequestText()
 	for _, want := range []string{"DNS amplification", "no safe filter for about 4Gbps of the NTP amplification toward 198.19.8.1."} {
 		if !strings.Contains(request, want) {
 			t.Errorf("ProviderRequestFromReports() = %q, want it to contain %q", request, want)

@@ -108,11 +108,10 @@ func (row *MergedAttack) addToRequest(s *policy.State, request *transit.Analysis
 	}
 }
 
-// ProviderRequestFromReports returns one message to the provider of a full circuit, with the rules of all
-// reported attacks that fill it. It serves where flow samples yield no request. If it is unknown
-// what fills the circuit, the message asks for an analysis. It is empty if there is nothing to
-// request.
-func (store *Store) ProviderRequestFromReports(s *policy.State, upstream string, now time.Time) string {
+// ProviderRequestFromReports returns the content of a request to the provider of a full circuit, with
+// the rules of all reported attacks that fill it. It serves where flow samples yield no request. If it
+// is unknown what fills the circuit, the request asks for an analysis.
+func (store *Store) ProviderRequestFromReports(s *policy.State, upstream string, now time.Time) *transit.Analysis {
 	var request transit.Analysis
 	for _, row := range store.MergedAttacks(s, "", now) {
 		if slices.Contains(row.Transits, upstream) {
@@ -122,15 +121,8 @@ func (store *Store) ProviderRequestFromReports(s *policy.State, upstream string,
 	unexplained := func(in *pb.Incident) bool {
 		return in.GetUpstream() == upstream && in.GetAssessment().GetAction() == CallProvider
 	}
-	switch {
-	case len(request.Floods) > 0:
-		return request.RequestText()
-	case slices.ContainsFunc(store.CircuitIncidents(), unexplained):
-		return "Subject: Urgent: our transit circuit is saturated\n\n" +
-			"Our transit circuit from you is saturated, and we cannot see what fills it. Please analyze the traffic, and call us.\n"
-	default:
-		return ""
-	}
+	request.CauseUnknown = slices.ContainsFunc(store.CircuitIncidents(), unexplained)
+	return &request
 }
 
 // requestedRules returns the rules to request from a provider: those of the attack's mitigations,

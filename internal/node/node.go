@@ -308,7 +308,9 @@ func (w *wiring) buildComponents() ([]component, error) {
 	incidentFlows := w.incidentFlowStore(store, detectors)
 	scheduler := w.newIncidentScheduler(incidents, past, incidentFlows, detectors, prober)
 	settings := &peerSettings{w: w, digests: cfg.sharedDigests(w.n.secrets), local: newLocalReceivers(&w.n.cfg)}
+	providers := w.newProviderSender()
 	server, err := api.New(api.Config{
+		Contact: cfg.providerContact(),
 		Cluster: cfg.Cluster.Name, Version: w.n.deps.Version, ASN: cfg.BGP.ASN, RouterID: cfg.BGP.RouterID, Limits: cfg.Limits,
 		BGPAddress: cfg.BGP.LocalAddress, BGPIPv6: cfg.BGP.LocalIPv6, RTBHAddress: cfg.BGP.RTBHAddress, RTBHIPv6: cfg.BGP.RTBHIPv6,
 		UpstreamAddress: cfg.BGP.UpstreamAddress, UpstreamIPv6: cfg.BGP.UpstreamIPv6, NoRefinement: cfg.Flows.NoRefinement,
@@ -319,7 +321,7 @@ func (w *wiring) buildComponents() ([]component, error) {
 		Counters: polled.Store, Elapsed: polled.Elapsed, Collectors: detectors, History: past, Scheduler: scheduler,
 		HasAlertReceiver: cfg.Alerts.hasReceiver(), Probes: prober, Transit: transits,
 		Members: &w.others, Now: wallClock(), ReceiveTunnel: tunnelReceiver(incidentFlows),
-		Settings: settings, DefaultPolicies: defaultPolicies(),
+		Settings: settings, DefaultPolicies: defaultPolicies(), CheckDelivery: providers.Check,
 		TestAlert: func(ctx context.Context, severity, by string) []*pb.AlertDelivery {
 			return settings.router.Notifier().Test(ctx, severity, by)
 		},
@@ -365,6 +367,7 @@ func (w *wiring) buildComponents() ([]component, error) {
 		{"members", w.syncRosterFile},
 		{"peers", func(ctx context.Context) error { return runPeriodically(ctx, time.Second, w.guardAgainstSecondCluster) }},
 		{"mail", mailer.Run},
+		{"providers", providers.Run},
 		{"links", watcher.Run},
 		{"outbound", w.newOutboundChecker(store).Run},
 		{"probes", prober.Run},

@@ -43,7 +43,7 @@ type peerSettings struct {
 // Own returns this node's settings.
 func (p *peerSettings) Own() *pb.GetSettingsResponse {
 	return &pb.GetSettingsResponse{
-		Digests: p.digests, Receivers: p.local.addProblems(p.router.Receivers()),
+		Digests: p.w.withWebhookDigests(p.digests), Receivers: p.local.addProblems(p.router.Receivers()),
 		MailSeverity: p.w.n.cfg.Alerts.MailSeverity, MailDomain: p.w.mailConfig().Domain(),
 	}
 }

@@ -2,6 +2,7 @@ package notify
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -30,6 +31,10 @@ type receiver struct {
 	failing bool // true if it did not accept the last alerts
 	// resolved holds the resolutions that it has not accepted yet, by fingerprint.
 	resolved map[string]Alert
+	// timeout replaces postTimeout unless it is zero.
+	timeout time.Duration
+	// hidesResponse is true if errors must not quote the body of a response.
+	hidesResponse bool
 }
 
 // postToReceivers posts the firing alerts and the resolutions to all receivers concurrently. A
@@ -119,7 +124,7 @@ func encodeAlerts(alerts []Alert, now time.Time, offset time.Duration) ([]byte, 
 
 // post sends one request to a receiver, and observes the receiver's clock in the response.
 func (n *Notifier) post(ctx context.Context, to *receiver, body []byte) error {
-	ctx, cancel := context.WithTimeout(ctx, postTimeout)
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(to.timeout, postTimeout))
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, to.URL, bytes.NewReader(body))
 	if err != nil {
@@ -148,6 +153,9 @@ func (n *Notifier) post(ctx context.Context, to *receiver, body []byte) error {
 	defer func() { _ = resp.Body.Close() }() // The relevant part of the body has been read by then.
 	to.clock.ObserveDate(resp.Header.Get("Date"), sent, n.deps.Now())
 	if resp.StatusCode/100 != 2 {
+		if to.hidesResponse {
+			return fmt.Errorf("the receiver returned %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
+		}
 		text, err := io.ReadAll(io.LimitReader(resp.Body, maxErrorBody))
 		return errors.Join(fmt.Errorf("the receiver returned %s: %.200s", resp.Status, withoutSecrets(string(text), req)), err)
 	}

@@ -106,6 +106,10 @@ func dispatch(s *policy.State, r Request, e policy.Entry) Decision {
 		return manual.DecideTestRules(s, r, e)
 	case *FinishQualificationRequest:
 		return manual.DecideFinishQualification(s, r, e)
+	case *AskProviderRequest:
+		return admin.DecideAskProvider(s, r, e)
+	case *ProviderDeliveryRequest:
+		return admin.DecideProviderDelivery(s, r, e)
 	case *MailedRequest:
 		return admin.RecordDelivery(s, r)
 	case *LeaseRequest:

@@ -474,6 +474,9 @@ func TestVerdictsCoverAllReasonCodes(t *testing.T) {
 	}
 	// Covered in rule_quarantine_test.go.
 	seen[reason.RuleQuarantined], seen[reason.RuleReleased] = true, true
+	// Covered in provider_request_test.go.
+	seen[reason.ProviderAsked] = true
+	seen[reason.CannotAskProvider] = true
 	// Covered in notice_test.go.
 	seen[reason.Mailed] = true
 	// Covered in link_test.go and link_letter_test.go.

@@ -24,7 +24,7 @@ func TestRequestNamesAreCompleteAndStable(t *testing.T) {
 		RecordRequest RemoveRequest MoveLeaderRequest QuarantineRequest ReleaseRequest CanaryRequest ChangeRequest NoteRequest
 		RevokeCertificatesRequest ReviewUnassignedRequest MailedRequest ReportLinksRequest PlanLinksRequest FilterLinksRequest
 		QueueLettersRequest ScrubberRequest RemoveExceptionRequest AddExceptionRequest OffloadRequest TestRulesRequest FinishQualificationRequest
-		SetModeRequest`)
+		SetModeRequest AskProviderRequest ProviderDeliveryRequest`)
 	hashedtest.CheckNames(t, requestNames, want, "IsRequest")
 }
 

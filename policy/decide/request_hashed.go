@@ -56,6 +56,8 @@ var (
 
 		reflect.TypeFor[*TestRulesRequest]():           "TestRulesRequest",
 		reflect.TypeFor[*FinishQualificationRequest](): "FinishQualificationRequest",
+		reflect.TypeFor[*AskProviderRequest]():         "AskProviderRequest",
+		reflect.TypeFor[*ProviderDeliveryRequest]():    "ProviderDeliveryRequest",
 		reflect.TypeFor[*SetModeRequest]():             "SetModeRequest",
 		reflect.TypeFor[*ReviewUnassignedRequest]():    "ReviewUnassignedRequest",
 	}
@@ -66,6 +68,8 @@ var (
 		{TestRulesRequest{}, ""},
 		{FinishQualificationRequest{}, ""},
 		{SetModeRequest{}, ""},
+		{AskProviderRequest{}, ""},
+		{ProviderDeliveryRequest{}, ""},
 		{ReviewUnassignedRequest{}, ""},
 		{ScrubberRequest{}, ""},
 		{OffloadRequest{}, ""},

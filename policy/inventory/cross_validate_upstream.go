@@ -2,6 +2,7 @@ package inventory
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/tidegate/tidegate/bgp/community"
 	"github.com/tidegate/tidegate/bgp/wanted"
@@ -18,6 +19,10 @@ func (c *crossValidator) validateUpstreams() {
 	for d := range c.inv.Upstreams() {
 		c.validateProviderRouters(d)
 		c.validateDiversions(d)
+		isTouched := func(e UpstreamRouter) bool { return c.touched[DocumentRef{KindRouter, e.Router}] }
+		if c.touched[d.Ref()] || slices.ContainsFunc(d.Routers, isTouched) {
+			c.violations = append(c.violations, c.inv.CheckEdgeRouters(d)...)
+		}
 		for i, e := range d.Routers {
 			if c.touched[d.Ref()] || c.touched[DocumentRef{KindRouter, e.Router}] {
 				c.validateEdgeRouter(d, i)

@@ -49,6 +49,18 @@ type Upstream struct {
 	// it. If the list is not empty, the provider is a scrubbing centre and accepts no blackholes.
 	// The fields Tag and Communities then apply to the diversion routes.
 	Diverts []netip.Prefix `level:"8"`
+	// OriginASN is the AS from which the scrubbing centre announces a diverted prefix. If it is zero,
+	// that is either the edge router's AS or the centre's.
+	OriginASN flowspec.ASN `level:"9"`
+	// CircuitID is the provider's identifier of the circuit, and ReplyTo tells the provider how to
+	// reach the operator. Requests for filters quote both.
+	CircuitID string `level:"9"`
+	ReplyTo   string `level:"9"`
+	// RequestTo lists the mail addresses to which such requests are sent.
+	RequestTo []string `level:"9"`
+	// RequestWebhook names the secret in the nodes' config files that holds the URL to which such
+	// requests are posted.
+	RequestWebhook string `level:"9"`
 }
 
 // UpstreamRouter is one of the operator's edge routers that has a circuit to the provider.

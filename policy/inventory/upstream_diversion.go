@@ -54,6 +54,13 @@ func (inv *Inventory) DiversionObstacle(p netip.Prefix) string {
 // it lists any.
 func (c *documentValidator) validateScrubbingCentre(d *Upstream) {
 	c.validatePrefixes("diverts", d.Diverts, minOfficialLengths())
+	switch {
+	case d.OriginASN == 0:
+	case !d.Scrubs():
+		c.addViolation("origin_asn", "it applies only to diverted prefixes, and the document has none", "remove it, or list the prefixes in diverts")
+	case isReservedASN(d.OriginASN):
+		c.addViolation("origin_asn", fmt.Sprintf("%d is a reserved ASN", d.OriginASN), "ask the scrubbing centre from which AS it announces your prefixes")
+	}
 	if !d.Scrubs() || len(d.Diverts) > maxPrefixes {
 		return
 	}
@@ -133,7 +140,7 @@ func (inv *Inventory) diversionWarnings(refs []DocumentRef) []string {
 			}
 		}
 		if d.Scrubs() && slices.Contains(refs, d.Ref()) {
-			out = append(out, fmt.Sprintf("upstream %s needs a valid ROA for each prefix in diverts; the nodes do not watch the RPKI, so repeat plan --vrps regularly", d.Name))
+			out = append(out, fmt.Sprintf("upstream %s diverts prefixes, and the nodes do not watch the RPKI, so repeat plan --vrps regularly", d.Name))
 		}
 	}
 	return out

@@ -35,6 +35,7 @@ func (d *Upstream) Validate() []reason.Violation {
 	}
 	validateNames(&c, "flowspec", d.FlowSpec)
 	c.validateScrubbingCentre(d)
+	c.validateProviderContact(d)
 	if d.MonitoredOnly() && d.Capacity == 0 {
 		c.addViolation("capacity", "the document has no effect: it has neither a capacity nor blackhole or FlowSpec settings",
 			"write the capacity of the circuits to monitor, such as 100Gbps, or add tag and communities, or flowspec")

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tidegate/tidegate/bgp/community"
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 )
@@ -77,12 +76,10 @@ func (inv *Inventory) upstreamWarnings(d *Upstream) []string {
 			"ask the provider to exempt routes with its blackhole communities from " +
 			"validation. Never create a ROA or a maxLength for them: others could then hijack the addresses (RFC 9319 section 6)")
 	}
-	edgeASNs := map[flowspec.ASN]bool{}
 	var edges []*Router
 	for _, e := range d.Routers {
 		if r, ok := inv.Router(e.Router); ok {
 			edges = append(edges, r)
-			edgeASNs[r.ASN] = true
 		}
 	}
 	for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
@@ -95,19 +92,5 @@ func (inv *Inventory) upstreamWarnings(d *Upstream) []string {
 				"set %s in their documents, and add the family if they list families", f, discardFieldName(f))
 		}
 	}
-	for _, m := range d.blackholeServices() {
-		tag, err := community.Parse(m.tag)
-		asn := flowspec.ASN(tag.ASN)
-		foreignASN := len(edges) > 0 && !edgeASNs[asn] && !isPrivateASN(asn)
-		if err == nil && foreignASN {
-			add("has the tag %s of AS %d, which is not the AS of its routers: other networks may use this community; "+
-				"write a community of your own ASN", tag, asn)
-		}
-	}
 	return out
-}
-
-// isPrivateASN reports whether n is in one of the private-use ASN ranges (RFC 6996).
-func isPrivateASN(n flowspec.ASN) bool {
-	return 64512 <= n && n < lastASN16 || 4_200_000_000 <= n
 }

@@ -321,6 +321,10 @@ const (
 
 	// UnknownUpstream means that the named upstream or upstream class does not exist.
 	UnknownUpstream Code = "unknown_upstream"
+	// ProviderAsked means that a request to a provider was queued, or its delivery recorded.
+	ProviderAsked Code = "provider_asked"
+	// CannotAskProvider means that there is no request for a provider, or no recipient.
+	CannotAskProvider Code = "cannot_ask_provider"
 	// UpstreamUnfit means that the upstream accepts no host routes, or that the named class does
 	// not cover the attack.
 	UpstreamUnfit Code = "upstream_unfit"
@@ -490,6 +494,8 @@ func All() []Info {
 		{UnknownBlock, true, "no protected block of links has this name"},
 		{MovesTo, true, "the customer is moving from its link addresses to this address: policies do not discard all traffic to it"},
 		{UnknownUpstream, true, "no upstream or upstream class has this name"},
+		{ProviderAsked, false, "request to a provider queued, or its delivery recorded"},
+		{CannotAskProvider, true, "there is nothing to send to the provider, or its Upstream document names no recipient"},
 		{UpstreamUnfit, true, "the upstream accepts no host routes, or its class does not cover the attack"},
 		{UpstreamRoutes, true, "the upstream accepts no more routes (max_routes)"},
 		{UnknownScrubber, true, "no scrubber has this name"},

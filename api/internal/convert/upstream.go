@@ -32,6 +32,11 @@ func upstreamFromProto(v *Violations, in *pb.Upstream) *inventory.Upstream {
 	if out.Effect == effectFull {
 		out.Effect = inventory.EffectFull
 	}
+	out.OriginASN = flowspec.ASN(in.GetOriginAsn())
+	out.CircuitID = in.GetCircuitId()
+	out.ReplyTo = in.GetReplyTo()
+	out.RequestTo = userinput.NormalizeContacts(in.GetRequestTo())
+	out.RequestWebhook = in.GetRequestWebhook()
 	if out.RPKI == rpkiExempt {
 		out.RPKI = inventory.RPKIExempt
 	}
@@ -99,6 +104,7 @@ func canonicalCommunities(list []string) []string {
 func upstreamProto(x *inventory.Upstream) *pb.Upstream {
 	out := &pb.Upstream{
 		Name: x.Name, Asn: uint32(x.ASN), Tag: x.Tag, Communities: x.Communities,
+		OriginAsn: uint32(x.OriginASN), CircuitId: x.CircuitID, ReplyTo: x.ReplyTo, RequestTo: x.RequestTo, RequestWebhook: x.RequestWebhook,
 		ShortestIpv4: uint32(x.ShortestIPv4), LongestIpv4: uint32(x.LongestIPv4), ShortestIpv6: uint32(x.ShortestIPv6), LongestIpv6: uint32(x.LongestIPv6),
 		MaxRoutes: uint32(x.MaxRoutes), Effect: string(x.Effect), Rpki: string(x.RPKI), Note: x.Note, Flowspec: x.FlowSpec,
 		Diverts: PrefixText(x.Diverts),

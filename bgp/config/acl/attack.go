@@ -90,7 +90,8 @@ func (a *Attack) filterEntries(f Format) ([]entry, []string) {
 		signatures = slices.Concat(signatures, a.Simpler)
 	}
 	for _, m := range signatures {
-		matches, obstacle := signatureMatches(f, m)
+		// Port 0 is omitted, because some routers read it in non-initial fragments.
+		matches, obstacle := signatureMatches(f, m, 1)
 		if matches == nil {
 			checked = append(checked, omissionWarning(m.String(), obstacle))
 		}
@@ -112,6 +113,11 @@ func (a *Attack) filterEntries(f Format) ([]entry, []string) {
 	}
 	// Fragment entries come first, because on some routers fragments match any port condition.
 	return slices.Concat(fragments, controlTrafficEntries(a.Targets[0].Addr().Is6()), others), checked
+}
+
+// omissionWarning returns the header's warning about a signature that a filter lacks.
+func omissionWarning(omitted, obstacle string) string {
+	return fmt.Sprintf("WARNING: %q is omitted, so that traffic still passes: this format cannot express %s.", omitted, obstacle)
 }
 
 // controlTrafficEntries returns the entries that permit the traffic that a link and its sessions need.
@@ -137,9 +143,7 @@ func controlTrafficEntries(ipv6 bool) []entry {
 // writeAttackHeader is the variant of writeHeader for a filter against attacks.
 func (p *filterWriter) writeAttackHeader(source string, apply, read, remove func()) {
 	if p.Provider {
-		p.writeComment("tidegate: filter against floods on a transit circuit. It DISCARDS or limits their packets, and passes all others.")
-		p.writeComment("It replaces the filter of an earlier request. Copy any entries of that filter that this one lacks.")
-		p.writeInstructions(source, providerPlacement, apply, read, remove)
+		p.writeRequestHeader(source, apply, read, remove)
 		return
 	}
 	var targets []string

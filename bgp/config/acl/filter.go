@@ -115,8 +115,11 @@ func (p *filterWriter) render(f Format) string {
 	return p.b.String()
 }
 
-// A valueRange is an inclusive range of ports or packet lengths.
+// A valueRange is an inclusive range of ports or packet lengths. The zero value stands for no
+// condition.
 type valueRange struct{ lo, hi uint16 }
+
+func (r valueRange) isSet() bool { return r.hi != 0 }
 
 // String formats the range for Junos and nftables, such as "179" or "3784-3785".
 func (r valueRange) String() string {
@@ -142,6 +145,18 @@ type match struct {
 	unlimited            bool // exempt from the rate limit
 }
 
+// readsTransportHeader reports whether m has a condition that a non-initial fragment cannot meet.
+func (m match) readsTransportHeader() bool {
+	return m.sourcePort.isSet() || m.port.isSet() || m.flagsSet|m.flagsClear != 0 || len(m.icmp) > 0 || m.established
+}
+
+// needsFragmentGuard reports whether non-initial fragments can reach an entry with the match m, which
+// must not take their payload for a transport header. A filter for protected blocks needs no guard,
+// because its first entry takes all such fragments.
+func (p *filterWriter) needsFragmentGuard(m match) bool {
+	return p.attackEntries != nil && m.readsTransportHeader()
+}
+
 // An entry is one kind of traffic that the filter counts, and permits or discards.
 type entry struct {
 	counter string
@@ -149,8 +164,8 @@ type entry struct {
 	// needed is true if links need this traffic, so that a denying filter permits it.
 	needed bool
 	match
-	// limitKbps is the rate that passes an entry which would otherwise discard. It is 0 for a
-	// discard.
+	// limitKbps is the rate that passes all entries of the block together, which would otherwise
+	// discard. It is 0 for a discard.
 	limitKbps int
 }
 
@@ -226,6 +241,9 @@ type filterWriter struct {
 	b             strings.Builder
 
 	severalAttacks bool
+	// outbound is true if the filter holds the rate limits of a request, and is attached to the
+	// provider's end of the circuit.
+	outbound bool
 }
 
 func (p *filterWriter) writeLine(format string, args ...any) { fmt.Fprintf(&p.b, format+"\n", args...) }
@@ -337,8 +355,16 @@ func (p *filterWriter) writeInstructions(source, placement string, apply, read, 
 // usesLengths reports whether an entry of family f matches packet lengths.
 func (p *filterWriter) usesLengths(f flowspec.Family) bool {
 	return slices.ContainsFunc(p.blocksOfFamily(f), func(b Block) bool {
-		return slices.ContainsFunc(p.entriesFor(f, b), func(e entry) bool { return e.length.lo != 0 })
+		return slices.ContainsFunc(p.entriesFor(f, b), func(e entry) bool { return e.length.isSet() })
 	})
+}
+
+// limitOf returns the rate that passes the entries of block b, or 0 if they have no such limit.
+func (p *filterWriter) limitOf(b Block) (kbps int) {
+	if entries := p.attackEntries[b.Name]; len(entries) > 0 {
+		return entries[0].limitKbps
+	}
+	return 0
 }
 
 func (b Block) modeName() string {
@@ -391,6 +417,9 @@ func familySuffix(f flowspec.Family) string { return "-" + strings.TrimPrefix(fa
 
 // baseName returns the common prefix of the names of the filter's lists.
 func (p *filterWriter) baseName() string {
+	if p.outbound {
+		return "tidegate_limits"
+	}
 	if p.Provider && p.attackEntries != nil {
 		return "tidegate_request"
 	}

@@ -157,10 +157,10 @@ func (p *filterWriter) aclFlagsAndLength(m match) string {
 
 // aclCondition returns the keyword followed by the range, or "" for the zero range.
 func (r valueRange) aclCondition(keyword string) string {
-	switch r.lo {
+	switch r.hi {
 	case 0:
 		return ""
-	case r.hi:
+	case r.lo:
 		return fmt.Sprintf("%s eq %d", keyword, r.lo)
 	}
 	return fmt.Sprintf("%s range %d %d", keyword, r.lo, r.hi)

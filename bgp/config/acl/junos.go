@@ -12,17 +12,7 @@ import (
 func (p *filterWriter) writeJunos() {
 	p.writeHeader("Based on Juniper, Routing Policies, Firewall Filters, and Traffic Policers User Guide: "+
 		"match conditions for IPv4 and for IPv6 traffic."+untestedNotice,
-		func() {
-			p.forEachFamily(func(f flowspec.Family, name string) {
-				p.writeCommentedCommands("set interfaces IFACE unit UNIT family %s filter input %s", junosFamily(f), name)
-			})
-			p.writeComment("WARNING: this replaces the interface's input filter. " +
-				"If it already has one, nest this filter in yours instead, just before the term " +
-				"that accepts the rest. This filter accepts all other traffic, so nest only one such filter.")
-			p.forEachFamily(func(f flowspec.Family, name string) {
-				p.writeCommentedCommands("set firewall family %s filter YOURS term %s filter %[2]s\ninsert firewall family %[1]s filter YOURS term %[2]s before term LAST", junosFamily(f), name)
-			})
-		},
+		p.writeJunosAttachment,
 		func() {
 			p.forEachFamily(func(_ flowspec.Family, name string) { p.writeCommentedCommands("show firewall filter %s", name) })
 			p.writeComment("If this filter is nested, show your own filter instead.")
@@ -35,8 +25,8 @@ func (p *filterWriter) writeJunos() {
 				p.writeCommentedCommands("delete firewall family %s filter %s", junosFamily(f), name)
 				for _, b := range p.blocksOfFamily(f) {
 					p.writeCommentedCommands("delete policy-options prefix-list %s", b.prefixListName(f))
-					if p.entriesFor(f, b)[0].limitKbps > 0 {
-						p.writeCommentedCommands("wildcard delete firewall policer %s-flood.*", objectName(b.Name))
+					if p.limitOf(b) > 0 {
+						p.writeCommentedCommands("delete firewall policer %s", objectName(b.Name))
 					}
 				}
 			})
@@ -57,6 +47,7 @@ func (p *filterWriter) writeJunos() {
 			for _, to := range b.Prefixes {
 				p.writeLine("set policy-options prefix-list %s %s", b.prefixListName(f), to)
 			}
+			p.writeJunosPolicer(b)
 			numbers := make(map[string]int)
 			for _, e := range p.entriesFor(f, b) {
 				numbers[e.counter]++
@@ -69,6 +60,47 @@ func (p *filterWriter) writeJunos() {
 		p.writeComment("All traffic to other destinations.")
 		p.writeLine("set firewall family %s filter %s term others then accept", junosFamily(f), name)
 	})
+}
+
+// writeJunosAttachment writes the commands that apply the filter to an interface, as a comment.
+func (p *filterWriter) writeJunosAttachment() {
+	direction := "input"
+	if p.outbound {
+		direction = "output"
+	}
+	p.forEachFamily(func(f flowspec.Family, name string) {
+		p.writeCommentedCommands("set interfaces IFACE unit UNIT family %s filter %s %s", junosFamily(f), direction, name)
+	})
+	p.writeComment("WARNING: this replaces the interface's %s filter. "+
+		"If it already has one, nest this filter in yours instead, just before the term "+
+		"that accepts the rest. This filter accepts all other traffic, so nest only one such filter.", direction)
+	p.forEachFamily(func(f flowspec.Family, name string) {
+		p.writeCommentedCommands("set firewall family %s filter YOURS term %s filter %[2]s\ninsert firewall family %[1]s filter YOURS term %[2]s before term LAST", junosFamily(f), name)
+	})
+	if !p.outbound {
+		return
+	}
+	p.writeComment("If the circuit is a bundle, make its members share the limits:")
+	p.forEachFamily(func(f flowspec.Family, name string) {
+		p.writeCommentedCommands("set firewall family %s filter %s interface-specific", junosFamily(f), name)
+	})
+	for _, b := range p.Blocks {
+		p.writeCommentedCommands("set firewall policer %s shared-bandwidth-policer", objectName(b.Name))
+	}
+}
+
+// writeJunosPolicer writes the policer that the terms of block b share, if they have a rate limit.
+func (p *filterWriter) writeJunosPolicer(b Block) {
+	kbps := p.limitOf(b)
+	if kbps == 0 {
+		return
+	}
+	policer := "set firewall policer " + objectName(b.Name)
+	// Without this, each term would get an instance of its own.
+	p.writeLine("%s filter-specific", policer)
+	// The burst size in bytes is that of 5 ms at the limit, and at least ten full packets.
+	p.writeLine("%s if-exceeding bandwidth-limit %dk burst-size-limit %d", policer, kbps, max(kbps*5/8, 15000))
+	p.writeLine("%s then discard", policer)
 }
 
 // writeJunosTerm writes the firewall term for entry e. The argument n numbers the terms that share
@@ -101,10 +133,14 @@ func (p *filterWriter) writeJunosTerm(f flowspec.Family, b Block, e entry, n int
 	case e.protocol != "":
 		set("from %s %s", protocol, e.protocol)
 	}
-	if e.sourcePort.lo != 0 {
+	// The next header of an IPv6 fragment is never the protocol, so only IPv4 needs the guard.
+	if p.needsFragmentGuard(e.match) && f == flowspec.IPv4 {
+		set("from fragment-offset 0")
+	}
+	if e.sourcePort.isSet() {
 		set("from source-port %s", e.sourcePort)
 	}
-	if e.port.lo != 0 {
+	if e.port.isSet() {
 		set("from destination-port %s", e.port)
 	}
 	if len(e.icmp) > 0 {
@@ -116,15 +152,11 @@ func (p *filterWriter) writeJunosTerm(f flowspec.Family, b Block, e entry, n int
 	if flags := e.flagConditions(junosFlag); flags != nil {
 		set(`from tcp-flags "%s"`, strings.Join(flags, " & "))
 	}
-	if e.length.lo != 0 {
+	if e.length.isSet() {
 		set("from packet-length %s", e.length)
 	}
 	if e.limitKbps > 0 {
-		// The burst size in bytes is that of 5 ms at the limit, and at least ten full packets.
-		policer := "set firewall policer " + term
-		p.writeLine("%s if-exceeding bandwidth-limit %dk burst-size-limit %d", policer, e.limitKbps, max(e.limitKbps*5/8, 15000))
-		p.writeLine("%s then discard", policer)
-		set("then policer %s", term)
+		set("then policer %s", objectName(b.Name))
 	}
 	if b.Denying && e.isRateLimited() {
 		set("then policer %s", p.baseName())

@@ -40,9 +40,14 @@ func (p *filterWriter) writeNFTables() {
 				prefixes = append(prefixes, to.String())
 			}
 			p.writeLine("\tset %s-links {\n\t\ttype %s_addr\n\t\tflags interval\n\t\tauto-merge\n\t\telements = { %s }\n\t}", p.nftChainName(f, b), familyKeyword(f), strings.Join(prefixes, ", "))
+			if kbps := p.limitOf(b); kbps > 0 {
+				p.writeLine("\tlimit %s {\n\t\trate over %d bytes/second\n\t}", p.nftChainName(f, b), kbps*1000/8)
+			}
 			p.writeLine("\tchain %s {", p.nftChainName(f, b))
 			for _, e := range p.entriesFor(f, b) {
-				p.writeNFTRule(f, b, e)
+				for _, guard := range p.nftFragmentGuards(f, e) {
+					p.writeNFTRule(f, b, e, guard)
+				}
 			}
 			p.writeLine("\t}")
 		}
@@ -63,8 +68,21 @@ func (p *filterWriter) nftChainName(f flowspec.Family, b Block) string {
 	return familyKeyword(f) + "-" + b.Name
 }
 
-// writeNFTRule writes the rules for entry e. Packets that return from the chain are accepted.
-func (p *filterWriter) writeNFTRule(f flowspec.Family, b Block, e entry) {
+// nftFragmentGuards returns the beginning of each rule that entry e needs. Before 2026, Linux read
+// ports from the payload of non-initial fragments, so these conditions exclude them.
+func (p *filterWriter) nftFragmentGuards(f flowspec.Family, e entry) []string {
+	switch {
+	case !p.needsFragmentGuard(e.match):
+		return []string{""}
+	case f == flowspec.IPv6:
+		return []string{"exthdr frag missing ", "frag frag-off 0 "}
+	}
+	return []string{"ip frag-off & 0x1fff == 0 "}
+}
+
+// writeNFTRule writes the rules for entry e, which begin with guard. Packets that return from the
+// chain are accepted.
+func (p *filterWriter) writeNFTRule(f flowspec.Family, b Block, e entry, guard string) {
 	var conditions []string
 	add := func(format string, args ...any) { conditions = append(conditions, fmt.Sprintf(format, args...)) }
 	if e.source.IsValid() {
@@ -83,11 +101,11 @@ func (p *filterWriter) writeNFTRule(f flowspec.Family, b Block, e entry) {
 		add("%s type { %s }", word, strings.ReplaceAll(strings.Trim(fmt.Sprint(e.icmp), "[]"), " ", ", "))
 	case e.established:
 		add("tcp flags & (ack | rst) != 0")
-	case e.sourcePort.lo != 0 && e.port.lo != 0:
+	case e.sourcePort.isSet() && e.port.isSet():
 		add("%s sport %s %[1]s dport %[3]s", e.protocol, e.sourcePort, e.port)
-	case e.sourcePort.lo != 0:
+	case e.sourcePort.isSet():
 		add("%s sport %s", e.protocol, e.sourcePort)
-	case e.port.lo != 0:
+	case e.port.isSet():
 		add("%s dport %s", e.protocol, e.port)
 	case e.protocol == "icmp" && f == flowspec.IPv6:
 		add("meta l4proto ipv6-icmp")
@@ -97,13 +115,13 @@ func (p *filterWriter) writeNFTRule(f flowspec.Family, b Block, e entry) {
 	if tested := e.flagsSet | e.flagsClear; tested != 0 {
 		add("tcp flags & %#x == %#x", tested, e.flagsSet)
 	}
-	if e.length.lo != 0 {
+	if e.length.isSet() {
 		add("meta length %s", e.length)
 	}
 	if e.limitKbps > 0 {
-		add("limit rate over %d bytes/second", e.limitKbps*1000/8)
+		add("limit name %q", p.nftChainName(f, b))
 	}
-	matched := strings.Join(append(conditions, ""), " ")
+	matched := guard + strings.Join(append(conditions, ""), " ")
 	switch {
 	case b.Denying && !e.needed:
 		p.writeLine("\t\t%scounter drop comment \"%s\"", matched, e.counter)

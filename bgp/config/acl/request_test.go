@@ -2,6 +2,7 @@ package acl_test
 
 import (
 	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -36,16 +37,34 @@ func variedPacketsTo(address netip.Addr) (out []flowspec.Packet) {
 	return out
 }
 
+// requestPacketsTo is like variedPacketsTo, but adds port 0, and first fragments for IPv4.
+func requestPacketsTo(address netip.Addr) (out []flowspec.Packet) {
+	for _, p := range variedPacketsTo(address) {
+		out = append(out, p)
+		if p.DstPort == 443 {
+			p.DstPort = 0
+			out = append(out, p)
+		}
+		if p.HasPorts && p.DstPort == 0 && address.Is4() {
+			p.Fragment = flowspec.FragmentBits(false, true, 0)
+			out = append(out, p)
+		}
+	}
+	return out
+}
+
 // TestProviderRequestFilterDiscardsExactlyItsRules loads the request in each vendor's format into a
-// routerModel. A format must either discard exactly the packets of a rule, or omit the rule with a
-// warning.
+// routerModel. A format must either discard exactly the packets of the rules, or fail.
 func TestProviderRequestFilterDiscardsExactlyItsRules(t *testing.T) {
 	// The map lists, for each rule, the formats that cannot express it. Each request also has a
 	// wider rule for GRE, which every format must enforce.
 	const wide = "dst 198.51.100.0/24 proto 47 => discard"
-	for rule, omittedIn := range map[string][]acl.Format{
+	for rule, failsIn := range map[string][]acl.Format{
 		"dst 198.51.100.2/32 proto udp sport 53 len >=1200 => discard":                                nil,
 		"dst 198.51.100.2/32 proto udp sport >=1024 dport 1024-3783|4785-65535 len 40|468 => discard": nil,
+		"dst 198.51.100.2/32 proto udp dport 0-3783|3786-65535 => discard":                            nil,
+		"dst 198.51.100.2/32 proto icmp icmp-type 0|8 => discard":                                     nil,
+		"dst 198.51.100.2/32 proto udp dport 0|53 => discard":                                         acl.Formats(),
 		"dst 198.51.100.2/32 proto udp frag is-fragment => discard":                                   nil,
 		"dst 198.51.100.2/32 proto tcp tcp-flags rst => discard":                                      nil,
 		"dst 198.51.100.2/32 proto tcp dport 443 tcp-flags syn&!any:ack len 40 => discard":            {acl.EOS},
@@ -58,18 +77,17 @@ func TestProviderRequestFilterDiscardsExactlyItsRules(t *testing.T) {
 			rules[1] = parseRules(t, "dst 2001:db8::/48 proto 47 => discard")[0]
 		}
 		for _, format := range []acl.Format{acl.Junos, acl.IOSXR, acl.EOS, acl.SROS} {
-			text := acl.PrintRequest(format, rules, nil)
-			enforced := rules
-			if slices.Contains(omittedIn, format) {
-				enforced = rules[1:]
+			text, err := acl.PrintRequest(format, rules, nil)
+			if want := slices.Contains(failsIn, format); (err != nil) != want || (text == "") != want {
+				t.Errorf("%s, %s: error = %v, want failure = %t:\n%s", format, rule, err, want, text)
 			}
-			if warned := strings.Contains(text, `WARNING: "dst`); warned != (len(enforced) == 1) {
-				t.Errorf("%s, %s: warning = %t, want the opposite:\n%s", format, rule, warned, text)
+			if err != nil {
+				continue
 			}
 			r := newRouter(t, format)
 			r.configure(text)
-			for _, p := range slices.Concat(variedPacketsTo(target.Addr()), variedPacketsTo(target.Addr().Next())) {
-				want := slices.ContainsFunc(enforced, func(r flowspec.Rule) bool { return r.Match.Matches(&p) })
+			for _, p := range slices.Concat(requestPacketsTo(target.Addr()), variedPacketsTo(target.Addr().Next())) {
+				want := slices.ContainsFunc(rules, func(r flowspec.Rule) bool { return r.Match.Matches(&p) })
 				if got := r.discards(p); got != want {
 					t.Fatalf("%s, %s: discards(%+v) = %t, want %t\n%s", format, rule, p, got, want, text)
 				}
@@ -78,23 +96,78 @@ func TestProviderRequestFilterDiscardsExactlyItsRules(t *testing.T) {
 	}
 }
 
-// TestRequestNeverDiscardsInsteadOfLimiting checks that a rate limit becomes a policer, or is
-// omitted with a warning if the format has none.
-func TestRequestNeverDiscardsInsteadOfLimiting(t *testing.T) {
-	rules := parseRules(t, "dst 198.51.100.2/32 proto udp sport 443 => rate 2Gbps")
-	// 2 Gbps are 2,000,000 kbps or 250,000,000 bytes per second.
-	for format, want := range map[acl.Format]string{
-		acl.Junos:    "bandwidth-limit 2000000k",
-		acl.SROS:     "action rate-limit pir 2000000",
-		acl.NFTables: "udp sport 443 limit rate over 250000000 bytes/second counter drop",
-		acl.IOSXR:    "! WARNING",
-		acl.EOS:      "! WARNING",
+// TestRequestedLimitAppliesOnce checks that all port ranges of a rate limit share one policer with
+// the full rate, which is placed where all of the circuit's traffic passes.
+func TestRequestedLimitAppliesOnce(t *testing.T) {
+	rules := parseRules(t,
+		"dst 198.51.100.2/32 proto tcp sport 0-178|180-65535 dport 443 => rate 2Gbps",
+		"dst 198.51.100.0/24 proto udp sport 123 => discard")
+	// 2 Gbps are 2,000,000 kbps or 250,000,000 bytes per second. Each text must occur once.
+	for format, wanted := range map[acl.Format][]string{
+		acl.Junos: {
+			"bandwidth-limit", "bandwidth-limit 2000000k", "policer tidegate-limit-1 filter-specific",
+			"filter output tidegate_limits-v4", "filter input tidegate_request-v4", "flood then discard",
+		},
+		acl.SROS: {
+			"action rate-limit", `"tidegate_limits-v4" entry 1 action rate-limit pir 2000000`, `match src-port port-list "tidegate-limit-1-src"`,
+			"range start 0 end 178", "range start 180 end 65535", `egress filter ip "tidegate_limits-v4"`, `ingress filter ip "tidegate_request-v4"`,
+			"action drop",
+		},
+		acl.NFTables: {"rate over", "rate over 250000000 bytes/second", "only on the router that terminates our circuit"},
 	} {
-		text := acl.PrintRequest(format, rules, nil)
-		discards := strings.Contains(text, "deny") || strings.Contains(text, "action drop") || strings.Contains(text, "term tidegate-request-1-flood then discard")
-		if !strings.Contains(text, want) || discards {
-			t.Errorf("%s: want %q and no discard, got:\n%s", format, want, text)
+		text, err := acl.PrintRequest(format, rules, nil)
+		if err != nil {
+			t.Fatalf("%s: %v", format, err)
 		}
+		for _, want := range wanted {
+			if n := strings.Count(text, want); n != 1 {
+				t.Errorf("%s: %q occurs %d times, want once:\n%s", format, want, n, text)
+			}
+		}
+		if strings.Index(text, "123") > strings.Index(text, "443") && format == acl.NFTables {
+			t.Errorf("%s: want the discard before the limit:\n%s", format, text)
+		}
+	}
+	for _, format := range []acl.Format{acl.IOSXR, acl.EOS} {
+		if text, err := acl.PrintRequest(format, rules, nil); err == nil {
+			t.Errorf("%s: want an error, because it has no policer; got:\n%s", format, text)
+		}
+	}
+}
+
+// TestNFTablesRequestReadsNoHeaderInLaterFragments checks that each rule with ports, flags or ICMP
+// types begins with a condition that excludes non-initial fragments.
+func TestNFTablesRequestReadsNoHeaderInLaterFragments(t *testing.T) {
+	text, err := acl.PrintRequest(acl.NFTables, parseRules(t,
+		"dst 198.51.100.2/32 proto udp sport 501-65535 => discard",
+		"dst 198.51.100.2/32 proto tcp tcp-flags rst => discard",
+		"dst 2001:db8::2/128 proto 58 icmp-type 128 => discard"), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{
+		"ip frag-off & 0x1fff == 0 udp sport 501-65535", "ip frag-off & 0x1fff == 0 meta l4proto tcp tcp flags",
+		"exthdr frag missing icmpv6 type", "frag frag-off 0 icmpv6 type",
+	} {
+		if !strings.Contains(text, want) || strings.Count(text, "counter drop") != 4 {
+			t.Errorf("want four rules, one of them with %q, got:\n%s", want, text)
+		}
+	}
+}
+
+// TestProvidersSROSFiltersHaveDistinctIDs checks that the filters that one provider may have at the
+// same time can be committed without md-auto-id.
+func TestProvidersSROSFiltersHaveDistinctIDs(t *testing.T) {
+	text, err := acl.PrintRequest(acl.SROS, parseRules(t,
+		"dst 198.51.100.2/32 proto udp sport 123 => discard", "dst 198.51.100.2/32 proto udp sport 443 => rate 1Gbps"), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	core := acl.Block{Name: "core", Prefixes: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}, Denying: true}
+	text += acl.Print(acl.SROS, acl.Config{Provider: true, Blocks: []acl.Block{core}})
+	ids := regexp.MustCompile(`filter-id \d+`).FindAllString(text, -1)
+	if slices.Sort(ids); len(slices.Compact(slices.Clone(ids))) != 3 {
+		t.Errorf("got %q, want three different IDs", ids)
 	}
 }
 

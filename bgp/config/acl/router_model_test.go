@@ -35,6 +35,9 @@ type term struct {
 	flagsSet, flagsClear       uint16
 	icmp                       []int
 	fragments, discards        bool
+	// whole and first restrict the term to unfragmented packets and to first fragments. If both are
+	// set, it matches either.
+	whole, first bool
 }
 
 // A span is an inclusive range. The zero value contains every number.
@@ -42,7 +45,7 @@ type span struct{ low, high int }
 
 func spanOf(low, high string) span { return span{number(low), max(number(low), number(high))} }
 
-func (s span) contains(n int) bool { return s.low == 0 || (s.low <= n && n <= s.high) }
+func (s span) contains(n int) bool { return s.high == 0 || (s.low <= n && n <= s.high) }
 
 func newRouter(t *testing.T, format acl.Format) *routerModel {
 	return &routerModel{t: t, format: format, lists: map[string]*accessList{}, prefixes: map[string][]netip.Prefix{}}
@@ -102,12 +105,16 @@ func (r *routerModel) addPrefix(g []string) {
 func (r *routerModel) junos() syntax {
 	const in = `set firewall family inet6? filter (\S+) term (\S+) `
 	return syntax{
-		`delete firewall family inet6? filter (\S+)`:    func(g []string) { delete(r.lists, g[0]) },
-		`delete policy-options prefix-list (\S+)`:       func(g []string) { delete(r.prefixes, g[0]) },
-		`set policy-options prefix-list (\S+) (\S+)`:    r.addPrefix,
-		`show configuration .*`:                         func([]string) {},
-		in + `from destination-prefix-list (\S+)`:       func(g []string) { r.term(g[0], g[1]).prefixList = g[2] },
-		in + `from (?:protocol|next-header) (\S+)`:      func(g []string) { r.term(g[0], g[1]).protocol = g[2] },
+		`delete firewall family inet6? filter (\S+)`: func(g []string) { delete(r.lists, g[0]) },
+		`delete policy-options prefix-list (\S+)`:    func(g []string) { delete(r.prefixes, g[0]) },
+		`set policy-options prefix-list (\S+) (\S+)`: r.addPrefix,
+		`show configuration .*`:                      func([]string) {},
+		in + `from destination-prefix-list (\S+)`:    func(g []string) { r.term(g[0], g[1]).prefixList = g[2] },
+		in + `from (?:protocol|next-header) (\S+)`:   func(g []string) { r.term(g[0], g[1]).protocol = g[2] },
+		in + `from fragment-offset 0`: func(g []string) {
+			r.term(g[0], g[1]).whole = true
+			r.term(g[0], g[1]).first = true
+		},
 		in + `from is-fragment`:                         func(g []string) { r.term(g[0], g[1]).fragments = true },
 		in + `from source-port (\d+)(?:-(\d+))?`:        func(g []string) { r.term(g[0], g[1]).sourcePort = spanOf(g[2], g[3]) },
 		in + `from packet-length (\d+)(?:-(\d+))?`:      func(g []string) { r.term(g[0], g[1]).length = spanOf(g[2], g[3]) },
@@ -134,7 +141,9 @@ func (r *routerModel) sros() syntax {
 		in + `match (?:protocol|next-header) (\S+)`:                             func(g []string) { r.term(g[0], g[1]).protocol = g[2] },
 		in + `match fragment non-first-only`:                                    func(g []string) { r.term(g[0], g[1]).fragments = true },
 		list + ` type packet-length`:                                            func([]string) {},
-		in + `match fragment false`:                                             func([]string) {},
+		list + ` filter-id 6\d{4}`:                                              func([]string) {},
+		in + `match fragment false`:                                             func(g []string) { r.term(g[0], g[1]).whole = true },
+		in + `match fragment first-only`:                                        func(g []string) { r.term(g[0], g[1]).first = true },
 		in + `match (src-port|dst-port|packet-length) (?:eq|range start) (\d+)`: func(g []string) { *r.term(g[0], g[1]).field(g[2]) = spanOf(g[3], "") },
 		in + `match (src-port|dst-port|packet-length) range end (\d+)`:          func(g []string) { r.term(g[0], g[1]).field(g[2]).high = number(g[3]) },
 		in + `match tcp-flags (\w+) true`:                                       func(g []string) { r.term(g[0], g[1]).setFlags(g[2]) },
@@ -226,14 +235,22 @@ func (r *routerModel) matches(t *term, p flowspec.Packet) bool {
 	}
 	listed := slices.ContainsFunc(r.prefixes[t.prefixList], func(prefix netip.Prefix) bool { return prefix.Contains(p.Dst) })
 	later := p.Fragment&flowspec.IsFragment != 0
-	readsHeader := t.sourcePort.low != 0 || t.port.low != 0 || t.flagsSet|t.flagsClear != 0 || len(t.icmp) > 0
+	first := p.Fragment&flowspec.FirstFragment != 0
+	isRestrictedOut := (t.whole || t.first) && (later || first && !t.first || !first && !t.whole)
+	readsHeader := t.sourcePort.high != 0 || t.port.high != 0 || t.flagsSet|t.flagsClear != 0 || len(t.icmp) > 0
 	switch {
 	case t.prefixList != "" && !listed,
 		t.destination.IsValid() && !t.destination.Contains(p.Dst),
 		t.protocol != "" && protocol != int(p.Protocol),
 		!t.length.contains(int(p.Length)),
-		t.fragments && !later:
+		t.fragments && !later,
+		isRestrictedOut:
 		return false
+	case later && readsHeader && r.format == acl.Junos:
+		// Junos reads the payload of an IPv4 fragment, which may hold any value.
+		return p.Dst.Is4()
+	case later && readsHeader && r.format == acl.SROS:
+		// SR OS reads zeros, as the packet has them.
 	case later && readsHeader:
 		// In Cisco's access lists, a permit with ports also matches non-initial fragments, but a
 		// deny with ports does not.

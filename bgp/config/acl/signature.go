@@ -21,13 +21,14 @@ func Lacking() []flowspec.ComponentType {
 
 // Expresses reports whether format f can match the packets of the signature, and no others.
 func Expresses(f Format, signature flowspec.Match) bool {
-	matches, _ := signatureMatches(f, signature)
+	matches, _ := signatureMatches(f, signature, 1)
 	return matches != nil
 }
 
 // signatureMatches converts a signature into access list matches. If the format cannot express the
-// signature, it returns nil and names the obstacle as a noun phrase.
-func signatureMatches(f Format, m flowspec.Match) (matches []match, obstacle string) {
+// signature, it returns nil and names the obstacle as a noun phrase. The matches omit the ports and
+// lengths below lowest, which is 0 or 1.
+func signatureMatches(f Format, m flowspec.Match, lowest uint64) (matches []match, obstacle string) {
 	has := func(t flowspec.ComponentType) bool {
 		_, ok := m.Component(t)
 		return ok
@@ -61,7 +62,7 @@ func signatureMatches(f Format, m flowspec.Match) (matches []match, obstacle str
 	if obstacle := one.unsupportedCondition(f, m.Family, has(flowspec.PacketLength)); obstacle != "" {
 		return nil, obstacle
 	}
-	matches = one.expandRanges(m)
+	matches = one.expandRanges(m, lowest)
 	if len(matches) == 0 || len(matches)*max(len(one.icmp), 1) > maxSignatureEntries {
 		return nil, "these ports, types or lengths"
 	}
@@ -88,13 +89,16 @@ func (m match) unsupportedCondition(f Format, family flowspec.Family, hasLength 
 }
 
 // expandRanges returns a copy of m for each combination of the signature's port and length ranges.
-func (m match) expandRanges(signature flowspec.Match) []match {
+// It returns nil if a range holds only 0, which a valueRange cannot express.
+func (m match) expandRanges(signature flowspec.Match, lowest uint64) []match {
 	ranges := func(t flowspec.ComponentType) (out []valueRange) {
 		if _, ok := signature.Component(t); !ok {
 			return []valueRange{{}}
 		}
-		// In a match, 0 means any value, and some routers read port 0 in non-initial fragments.
-		for _, r := range flowspec.CommonRanges(signature.Takes(t), []flowspec.Range{{Lo: 1, Hi: math.MaxUint16}}) {
+		for _, r := range flowspec.CommonRanges(signature.Takes(t), []flowspec.Range{{Lo: lowest, Hi: math.MaxUint16}}) {
+			if r.Hi == 0 {
+				return nil
+			}
 			out = append(out, valueRange{uint16(r.Lo), uint16(r.Hi)})
 		}
 		return out

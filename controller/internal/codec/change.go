@@ -45,6 +45,8 @@ func (c *codec) packChange(ch policy.Change) *raftv1.Change {
 		return &raftv1.Change{Change: &raftv1.Change_PutException{PutException: c.packFields(&ch.Exception)}}
 	case *policy.PutMailedAlert:
 		return &raftv1.Change{Change: &raftv1.Change_PutMailedAlert{PutMailedAlert: c.packFields(&ch.Alert)}}
+	case *policy.PutProviderRequest:
+		return &raftv1.Change{Change: &raftv1.Change_PutProviderRequest{PutProviderRequest: c.packFields(&ch.Request)}}
 	case *policy.PutQualification:
 		return &raftv1.Change{Change: &raftv1.Change_PutQualification{PutQualification: c.packFields(&ch.Qualification)}}
 	case *policy.PutQualificationRun:
@@ -113,6 +115,8 @@ func (c *codec) unpackChange(ch *raftv1.Change) policy.Change {
 		return &policy.PutException{Exception: unpackFields[record.Exception](c, ch.PutException)}
 	case *raftv1.Change_PutMailedAlert:
 		return &policy.PutMailedAlert{Alert: unpackFields[record.MailedAlert](c, ch.PutMailedAlert)}
+	case *raftv1.Change_PutProviderRequest:
+		return &policy.PutProviderRequest{Request: unpackFields[record.ProviderRequest](c, ch.PutProviderRequest)}
 	case *raftv1.Change_PutQualification:
 		return &policy.PutQualification{Qualification: unpackFields[record.Qualification](c, ch.PutQualification)}
 	case *raftv1.Change_PutQualificationRun:

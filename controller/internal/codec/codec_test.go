@@ -163,7 +163,7 @@ func changes() []policy.Change {
 		&policy.PutQuarantinedRule{}, &policy.EndQuarantinedRule{}, &policy.RevokeSignIns{}, &policy.RevokeCertificate{}, &policy.NoteMailed{},
 		&policy.NoteLinkDay{}, &policy.PutLinks{}, &policy.PutLinkPlan{}, &policy.PutLinkBlock{}, &policy.PutLetter{}, &policy.PutScrubberStatus{},
 		&policy.PutException{}, &policy.PutMailedAlert{}, &policy.PutQualification{}, &policy.PutQualificationRun{},
-		&policy.PutDetectionMode{}, &policy.PutLegacyConfidence{},
+		&policy.PutDetectionMode{}, &policy.PutLegacyConfidence{}, &policy.PutProviderRequest{},
 	}
 }
 
@@ -284,7 +284,7 @@ func TestEveryRecordRoundTripsThroughSnapshot(t *testing.T) {
 		&policy.AuditRecord{}, &policy.PutOrder{}, &policy.PutToken{}, &policy.PutMember{}, &policy.PutQuarantinedRule{}, &policy.RevokeSignIns{}, &policy.RevokeCertificate{},
 		&policy.PutLinks{}, &policy.PutLinkPlan{}, &policy.PutLinkBlock{}, &policy.PutLetter{}, &policy.PutScrubberStatus{},
 		&policy.PutException{}, &policy.PutMailedAlert{}, &policy.PutQualification{}, &policy.PutQualificationRun{},
-		&policy.PutDetectionMode{}, &policy.PutLegacyConfidence{},
+		&policy.PutDetectionMode{}, &policy.PutLegacyConfidence{}, &policy.PutProviderRequest{},
 	}
 	for _, kind := range records {
 		for range 100 {

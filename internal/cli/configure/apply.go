@@ -70,7 +70,7 @@ func parseDeleteFlags(f *cli.DocumentFlags) ([]*pb.DocumentRef, error) {
 func ApplyCommand(a *cli.App) *cobra.Command {
 	var f cli.DocumentFlags
 	var w cli.WriteFlags
-	var breakGlass bool
+	var breakGlass, allowNoROA bool
 	var vrps string
 	cmd := a.NewCommand("apply -f FILE|DIR", "apply documents from files to the inventory", applyLong, cli.ExactArgs(),
 		func(ctx context.Context, p *output.Printer, _ []string) error {
@@ -83,7 +83,7 @@ func ApplyCommand(a *cli.App) *cobra.Command {
 					return err
 				}
 			}
-			if err := printRPKIFindingsWithCluster(ctx, a, vrps, docs); err != nil {
+			if err := confirmDiversions(ctx, a, vrps, docs, allowNoROA); err != nil {
 				return err
 			}
 			if w.Reason == "" {
@@ -100,6 +100,7 @@ func ApplyCommand(a *cli.App) *cobra.Command {
 	addFlags(&f, cmd)
 	cli.AddBreakGlassFlag(cmd, &breakGlass)
 	addVRPsFlag(cmd, &vrps)
+	cmd.Flags().BoolVar(&allowNoROA, "allow-no-roa", false, "confirm the diversion of prefixes that no ROA covers")
 	w.AddFlags(cmd)
 	cmd.Flags().Lookup("reason").Usage = `reason for the change (default "apply FILE")`
 	return cmd

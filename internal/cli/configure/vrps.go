@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/term"
 
 	"github.com/tidegate/tidegate/internal/cli"
 	"github.com/tidegate/tidegate/internal/cli/client"
@@ -27,38 +28,65 @@ func addVRPsFlag(c *cobra.Command, file *string) {
 // printRPKIFindings warns about the official prefixes in docs that the validated ROA payloads
 // (VRPs) in the named file do not confirm. It does nothing if the name is "". The operator's own AS
 // numbers are taken from the Router documents in both docs and the argument known. It returns a
-// refusal if a prefix that is listed for diversion has no valid ROA.
+// refusal if other networks would reject a diversion.
 func printRPKIFindings(a *cli.App, file string, docs, known []*pb.Document) error {
+	_, err := checkVRPs(a, file, docs, known)
+	return err
+}
+
+// checkVRPs is like printRPKIFindings, but also returns the diverted prefixes that have no ROA.
+func checkVRPs(a *cli.App, file string, docs, known []*pb.Document) (withoutROA map[netip.Prefix]bool, err error) {
 	if file == "" {
-		return nil
+		return nil, nil
 	}
 	f, err := os.Open(file)
 	if err != nil {
-		return &client.UsageError{Text: fmt.Sprintf("cannot read the VRPs: %v", err)}
+		return nil, &client.UsageError{Text: fmt.Sprintf("cannot read the VRPs: %v", err)}
 	}
 	defer f.Close() //nolint:errcheck // only read
 	done := a.StartProgress("reading " + file)
 	routers := slices.DeleteFunc(slices.Clone(known), func(d *pb.Document) bool { return d.GetRouter() == nil })
 	all := slices.Concat(routers, docs)
-	findings, err := rpki.Check(f, all, rpki.OperatorASNs(all))
+	result, err := rpki.Check(f, all, rpki.OperatorASNs(all), a.Now())
 	done()
 	if invalid, ok := errors.AsType[*rpki.DiversionError](err); ok {
-		return &client.RefusedError{Verdict: &pb.Verdict{Code: string(reason.UpstreamUnfit), Text: invalid.Error()}}
+		return nil, &client.RefusedError{Verdict: &pb.Verdict{Code: string(reason.UpstreamUnfit), Text: invalid.Error()}}
 	}
 	if err != nil {
-		return &client.UsageError{Text: fmt.Sprintf("%s: %v", file, err)}
+		return nil, &client.UsageError{Text: fmt.Sprintf("%s: %v", file, err)}
 	}
-	printFindings(a, findings)
-	return nil
+	printFindings(a, result.Warnings)
+	return result.WithoutROA, nil
 }
 
 // printRPKIFindingsWithCluster is like printRPKIFindings, but fetches the known documents from the
 // cluster. Reading the file does not count toward --timeout. Without a file, it returns a refusal if
 // docs add a diversion route, because an RPKI-invalid one would fail silently during an attack.
 func printRPKIFindingsWithCluster(ctx context.Context, a *cli.App, file string, docs []*pb.Document) error {
+	_, err := checkVRPsWithCluster(ctx, a, file, docs)
+	return err
+}
+
+// confirmDiversions is like printRPKIFindingsWithCluster for an apply. A new diversion of a prefix
+// without a ROA needs the user's consent, which is asked for on a terminal unless allowNoROA is true.
+func confirmDiversions(ctx context.Context, a *cli.App, file string, docs []*pb.Document, allowNoROA bool) error {
+	unconfirmed, err := checkVRPsWithCluster(ctx, a, file, docs)
+	if err != nil || len(unconfirmed) == 0 || allowNoROA {
+		return err
+	}
+	if in, isFile := a.Stdin.(*os.File); isFile && term.IsTerminal(int(in.Fd())) && cli.PromptYesNo(ctx, a.Stdin, a.Stderr) {
+		return nil
+	}
+	return &client.RefusedError{Verdict: &pb.Verdict{Code: "not_confirmed", Text: fmt.Sprintf(
+		"no ROA covers %s: if the scrubbing centre accepts that, confirm it with --allow-no-roa", reason.List(unconfirmed, netip.Prefix.String))}}
+}
+
+// checkVRPsWithCluster implements printRPKIFindingsWithCluster, and returns the newly diverted prefixes
+// that have no ROA.
+func checkVRPsWithCluster(ctx context.Context, a *cli.App, file string, docs []*pb.Document) ([]netip.Prefix, error) {
 	diverts := slices.ContainsFunc(docs, func(d *pb.Document) bool { return len(d.GetUpstream().GetDiverts()) > 0 })
 	if file == "" && !diverts {
-		return nil
+		return nil, nil
 	}
 	var known []*pb.Document
 	for _, kind := range []string{"Router", "Upstream"} {
@@ -67,13 +95,15 @@ func printRPKIFindingsWithCluster(ctx context.Context, a *cli.App, file string, 
 			known = append(known, r.GetDocuments()...)
 			return err
 		}); err != nil {
-			return err
+			return nil, err
 		}
 	}
-	if added := rpki.NewDiversions(docs, known); file == "" && len(added) > 0 {
-		return &client.RefusedError{Verdict: &pb.Verdict{Code: string(reason.UpstreamUnfit), Text: fmt.Sprintf(
+	added := rpki.NewDiversions(docs, known)
+	if file == "" && len(added) > 0 {
+		return nil, &client.RefusedError{Verdict: &pb.Verdict{Code: string(reason.UpstreamUnfit), Text: fmt.Sprintf(
 			"cannot list %s in diverts without a check of the ROA, because an RPKI-invalid route draws no traffic: "+
 				"add --vrps FILE, with the output of rpki-client -j or routinator vrps --format json", reason.List(added, netip.Prefix.String))}}
 	}
-	return printRPKIFindings(a, file, docs, known)
+	withoutROA, err := checkVRPs(a, file, docs, known)
+	return slices.DeleteFunc(added, func(p netip.Prefix) bool { return !withoutROA[p] }), err
 }

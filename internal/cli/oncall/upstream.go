@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -21,7 +20,7 @@ func UpstreamCommand(a *cli.App) *cobra.Command {
 		`When a transit circuit is full, see what fills it, and send the provider the filters:
 
   tidegate upstream show
-  tidegate upstream request`,
+  tidegate upstream request --send`,
 		upstreamListCommand(a), upstreamShowCommand(a), upstreamRequestCommand(a), upstreamLoadCommand(a))
 }
 
@@ -70,38 +69,6 @@ while their scrubber is down, full or disabled, or its health is unknown.`, cli.
 		func(ctx context.Context, c *client.Client, _ []string) (*pb.ListScrubbersResponse, error) {
 			return c.Scrubbers.ListScrubbers(ctx, &pb.ListScrubbersRequest{})
 		})
-}
-
-const upstreamRequestLong = `Prints one request that asks the provider to filter the floods on a transit circuit, whoever owns
-their targets. It is built from the circuit's flow samples, and includes the filters for the floods of
-the last hour. Send it to the provider unchanged. The command changes nothing.
-
-NAME may be left out if only one upstream exists or is full. Notes for you go to standard error.
-
-  tidegate upstream request
-  tidegate upstream request transit-a --format junos > request.txt`
-
-func upstreamRequestCommand(a *cli.App) *cobra.Command {
-	var requestFormat string
-	c := a.NewClientCommand("request [NAME]", "print the filters that the provider of a full circuit should apply", upstreamRequestLong, cobra.ArbitraryArgs,
-		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
-			r, err := c.Transit.AnalyzeTransit(ctx, &pb.AnalyzeTransitRequest{Upstream: strings.Join(args, ""), Format: strings.ToLower(requestFormat)})
-			if err != nil {
-				return err
-			}
-			if r.GetRequest() == "" && r.GetUnknown() != "" {
-				return fmt.Errorf("cannot prepare a request for %s: %s", r.GetUpstream(), r.GetUnknown())
-			}
-			return p.TransitRequest(r, a.Stderr)
-		})
-	c.Args = func(c *cobra.Command, args []string) error {
-		if len(args) == 0 {
-			return nil
-		}
-		return cli.ExactArgs("NAME")(c, args)
-	}
-	c.Flags().StringVar(&requestFormat, "format", "text", "output format: text, or a router configuration format: "+cli.FilterFormatNames())
-	return c
 }
 
 func upstreamShowCommand(a *cli.App) *cobra.Command {

@@ -42,10 +42,15 @@ func (p *Printer) Circuits(r *pb.ListUpstreamsResponse) error {
 			c.add("Load", fmt.Sprintf("%s of %s, reported %s ago by %s", formatBitRate(u.GetBitsPerSecond()),
 				cmp.Or(format.RateIfKnown(u.GetCapacityBitsPerSecond()), "an unknown capacity"), p.formatAge(u.GetReported()), u.GetSource()))
 		}
+		c.addProviderProgress(u.GetRequest())
 		c.add("Provider", p.firstValues(describeProviderRulesAndRoutes(u), 1+maxShownProviderRules)...)
 		c.add("Incident", in.GetId())
 		c.addCautions(nil, u.GetCaution())
-		c.addNextAction(display.NextStep(in.GetAssessment()))
+		var next display.Advice = in.GetAssessment()
+		if next.GetAdvice() == "" {
+			next = u.GetRequest()
+		}
+		c.addNextAction(display.NextStep(next))
 		c.print()
 	}
 	p.warnIfStale(r.GetRead())

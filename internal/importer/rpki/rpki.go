@@ -1,6 +1,6 @@
-// Package rpki checks official prefixes against the validated ROA payloads (VRPs, RFC 6811) that
+// Package rpki checks prefixes against the validated ROA payloads (VRPs, RFC 6811) and ASPAs that
 // rpki-client and Routinator write as JSON. The tidegate command calls Check. Its findings are only
-// warnings, but a prefix that is listed for diversion and has no valid ROA is an error.
+// warnings, but a diversion that other networks would reject is an error.
 package rpki
 
 import (
@@ -13,6 +13,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/gaissmai/bart"
 
@@ -29,6 +30,9 @@ const (
 	maxValue   = 1 << 20
 	maxDepth   = 32
 	maxOrigins = 1000 // AS numbers per official prefix
+	// maxAge is the age from which a file shows that its validator has stopped. Validators write theirs
+	// at least once an hour.
+	maxAge = 24 * time.Hour
 )
 
 var errIncomplete = errors.New("not a complete VRP list; generate one with rpki-client -j, or with routinator vrps --format json")
@@ -41,6 +45,44 @@ type vrp struct {
 	ASN       any    `json:"asn"`
 	Prefix    string `json:"prefix"`
 	MaxLength int    `json:"maxLength"`
+	Expires   expiry `json:"expires"`
+}
+
+// aspa is a validated ASPA payload, which lists the providers of an AS. The name of its first field
+// differs between the validators, and its AS numbers are written as in vrp.
+type aspa struct {
+	Customer     any    `json:"customer"`      // Routinator
+	CustomerASID any    `json:"customer_asid"` // rpki-client
+	Providers    []any  `json:"providers"`
+	Expires      expiry `json:"expires"`
+}
+
+// expiry is the Unix time at which an entry expires. Only rpki-client writes it, so it may be 0.
+type expiry int64
+
+func (e expiry) hasPassed(now time.Time) bool { return e != 0 && int64(e) <= now.Unix() }
+
+// metadata tells when a validator wrote its file.
+type metadata struct {
+	BuildTime time.Time `json:"buildtime"` // rpki-client
+	Generated int64     `json:"generated"` // Routinator, in Unix time
+}
+
+// A fileReader passes the entries of a validator's file that have not expired to its functions.
+type fileReader struct {
+	now     time.Time
+	addVRP  func(p netip.Prefix, maxLength int, asn uint32) error
+	addASPA func(customer uint32, providers []uint32)
+
+	written       time.Time // zero if it is unknown
+	vrps, expired int       // numbers of all VRPs, and of the expired ones
+}
+
+// Result is the outcome of a check that refuses no diversion.
+type Result struct {
+	Warnings []importer.Finding
+	// WithoutROA holds the prefixes that are listed for diversion, and that no ROA covers.
+	WithoutROA map[netip.Prefix]bool
 }
 
 // OperatorASNs returns the distinct AS numbers of the Router documents in docs.
@@ -61,8 +103,11 @@ func OperatorASNs(docs []*pb.Document) []uint32 {
 // announced as part of that prefix.
 //
 // Check also validates the route of each prefix that an Upstream document lists for diversion. If
-// such a route would not be valid, it returns a *DiversionError.
-func Check(file io.Reader, docs []*pb.Document, operator []uint32) ([]importer.Finding, error) {
+// other networks would reject such a route, it returns a *DiversionError.
+//
+// Entries that have expired at the time now do not count, and a file that is over a day old is an
+// error.
+func Check(file io.Reader, docs []*pb.Document, operator []uint32, now time.Time) (Result, error) {
 	// This maps each official prefix to the AS numbers that may originate it.
 	origins := map[netip.Prefix][]uint32{}
 	var official bart.Lite
@@ -74,11 +119,10 @@ func Check(file io.Reader, docs []*pb.Document, operator []uint32) ([]importer.F
 			}
 		}
 	}
-	routes := diversionRoutes(docs)
-	err := readVRPs(file, func(p netip.Prefix, maxLength int, asn uint32) error {
-		for i := range routes {
-			routes[i].recordVRP(p, maxLength, asn)
-		}
+	routes := newDiversions(docs)
+	r := &fileReader{now: now, addASPA: routes.addASPA}
+	r.addVRP = func(p netip.Prefix, maxLength int, asn uint32) error {
+		routes.addVRP(p, maxLength, asn)
 		for q := range official.Subnets(p) {
 			if !slices.Contains(origins[q], asn) {
 				origins[q] = append(origins[q], asn)
@@ -88,13 +132,13 @@ func Check(file io.Reader, docs []*pb.Document, operator []uint32) ([]importer.F
 			}
 		}
 		return nil
-	})
-	if err != nil {
-		return nil, err
 	}
-	out, err := diversionFindings(routes)
+	if err := r.read(file); err != nil {
+		return Result{}, err
+	}
+	out, err := routes.findings()
 	if err != nil {
-		return nil, err
+		return Result{}, err
 	}
 	for _, d := range docs {
 		c := d.GetCustomer()
@@ -119,7 +163,7 @@ func Check(file io.Reader, docs []*pb.Document, operator []uint32) ([]importer.F
 			}
 		}
 	}
-	return out, nil
+	return Result{Warnings: out, WithoutROA: routes.withoutROA()}, nil
 }
 
 func formatASNs(list []uint32) string {
@@ -130,37 +174,48 @@ func formatASNs(list []uint32) string {
 	return strings.Join(out, ", ")
 }
 
-// readVRPs calls f for each VRP in file. It streams the input, which may be large.
-func readVRPs(file io.Reader, f func(p netip.Prefix, maxLength int, asn uint32) error) error {
+// read streams the file, which may be large. It fails if the file is outdated.
+func (r *fileReader) read(file io.Reader) error {
 	if file, ok := file.(fs.File); ok {
-		if info, err := file.Stat(); err == nil && info.Size() > maxSize {
+		info, err := file.Stat()
+		if err == nil && info.Size() > maxSize {
 			return errTooLarge
+		}
+		if err == nil && info.Mode().IsRegular() {
+			r.written = info.ModTime() // The file's metadata takes precedence.
 		}
 	}
 	whole := &io.LimitedReader{R: file, N: maxSize + 1}
 	value := &io.LimitedReader{R: strict.NewTextReader(whole)}
-	err := decodeVRPs(value, f)
+	err := r.decode(value)
 	switch {
 	case whole.N <= 0:
 		return errTooLarge
 	case value.N <= 0:
 		return fmt.Errorf("not a valid VRP list: a value is larger than %d MiB", maxValue>>20)
+	case err != nil:
+		return err
+	case !r.written.IsZero() && r.now.Sub(r.written) > maxAge:
+		return fmt.Errorf("the file is out of date: it was written at %s, over a day ago; %s", r.written.UTC().Format("2006-01-02 15:04 UTC"), outdatedRemedy)
+	case r.expired == r.vrps:
+		return errors.New("all ROAs in the file have expired; " + outdatedRemedy)
 	}
-	return err
+	return nil
 }
 
-// decodeVRPs parses JSON from the given reader and calls f for each element of the "roas" array. It
-// resets the read limit before each value, because the decoder buffers a whole value in memory.
-func decodeVRPs(in *io.LimitedReader, f func(p netip.Prefix, maxLength int, asn uint32) error) error {
+const outdatedRemedy = "check that the validator runs, and use a new file"
+
+// decode parses the JSON of a validator. It resets the read limit before each value, because the decoder
+// buffers a whole value in memory.
+func (r *fileReader) decode(in *io.LimitedReader) error {
 	d := json.NewDecoder(in)
 	d.UseNumber()
-	n := 0
 	for depth := 0; ; {
 		in.N = maxValue
 		token, err := d.Token()
 		atEnd := errors.Is(err, io.EOF) && depth == 0
 		switch {
-		case atEnd && n > 0:
+		case atEnd && r.vrps > 0:
 			return nil
 		case depth > maxDepth:
 			return fmt.Errorf("not a valid VRP list: it is nested more than %d levels deep", maxDepth)
@@ -170,32 +225,97 @@ func decodeVRPs(in *io.LimitedReader, f func(p netip.Prefix, maxLength int, asn 
 			depth++
 		case token == json.Delim('}') || token == json.Delim(']'):
 			depth--
-		case depth == 1 && token == "roas":
-			if _, err := d.Token(); err != nil { // Consume the array's opening bracket.
-				continue
-			}
-			for d.More() {
-				var v vrp
-				in.N = maxValue
-				err := d.Decode(&v)
-				if _, malformed := errors.AsType[*json.SyntaxError](err); malformed || errors.Is(err, io.ErrUnexpectedEOF) {
-					return fmt.Errorf("after %d VRPs (%w): %w", n, err, errIncomplete)
-				}
-				if err != nil {
-					return fmt.Errorf("cannot read VRP %d: %w", n+1, err)
-				}
-				p, err := spelling.Prefix(v.Prefix)
-				asn, wrong := spelling.ASN(fmt.Sprint(v.ASN))
-				if err := errors.Join(err, wrong); err != nil {
-					return fmt.Errorf("cannot read VRP %d: %w", n+1, err)
-				}
-				// Without a maximum length, only the prefix itself is authorized (RFC 9582).
-				if err := f(p, cmp.Or(v.MaxLength, p.Bits()), asn); err != nil {
-					return err
-				}
-				n++
-			}
-			depth++ // The next token is the array's closing bracket, which decrements depth again.
+		case depth != 1:
+		case token == "metadata":
+			err = decodeValue(d, in, "the metadata", r.readMetadata)
+		case token == "roas":
+			err = decodeList(d, in, "VRP", r.readVRP)
+		case token == "aspas":
+			err = decodeList(d, in, "ASPA", r.readASPA)
+		}
+		if err != nil {
+			return err
 		}
 	}
+}
+
+// decodeList calls f for each element of the next value, which is an array or null. The argument noun
+// names an element in errors.
+func decodeList[T any](d *json.Decoder, in *io.LimitedReader, noun string, f func(*T) error) error {
+	switch open, err := d.Token(); {
+	case err == nil && open == nil:
+		return nil
+	case err != nil || open != json.Delim('['):
+		return errIncomplete
+	}
+	for n := 1; d.More(); n++ {
+		if err := decodeValue(d, in, noun, f); err != nil {
+			return fmt.Errorf("entry %d: %w", n, err)
+		}
+	}
+	if _, err := d.Token(); err != nil {
+		return errIncomplete
+	}
+	return nil
+}
+
+// decodeValue calls f with the next value.
+func decodeValue[T any](d *json.Decoder, in *io.LimitedReader, noun string, f func(*T) error) error {
+	var v T
+	in.N = maxValue
+	err := d.Decode(&v)
+	if _, malformed := errors.AsType[*json.SyntaxError](err); malformed || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, io.EOF) {
+		return fmt.Errorf("cannot read %s (%w): %w", noun, err, errIncomplete)
+	}
+	if err == nil {
+		err = f(&v)
+	}
+	if err != nil {
+		return fmt.Errorf("cannot read %s: %w", noun, err)
+	}
+	return nil
+}
+
+func (r *fileReader) readMetadata(m *metadata) error {
+	switch {
+	case !m.BuildTime.IsZero():
+		r.written = m.BuildTime
+	case m.Generated != 0:
+		r.written = time.Unix(m.Generated, 0)
+	}
+	return nil
+}
+
+func (r *fileReader) readVRP(v *vrp) error {
+	p, err := spelling.Prefix(v.Prefix)
+	asn, wrong := spelling.ASN(fmt.Sprint(v.ASN))
+	if err := errors.Join(err, wrong); err != nil {
+		return err
+	}
+	r.vrps++
+	if v.Expires.hasPassed(r.now) {
+		r.expired++
+		return nil
+	}
+	// Without a maximum length, only the prefix itself is authorized (RFC 9582).
+	return r.addVRP(p, cmp.Or(v.MaxLength, p.Bits()), asn)
+}
+
+func (r *fileReader) readASPA(a *aspa) error {
+	customer := a.CustomerASID
+	if customer == nil {
+		customer = a.Customer
+	}
+	var asns []uint32
+	for _, value := range append([]any{customer}, a.Providers...) {
+		asn, err := spelling.ASN(fmt.Sprint(value))
+		if err != nil {
+			return err
+		}
+		asns = append(asns, asn)
+	}
+	if !a.Expires.hasPassed(r.now) {
+		r.addASPA(asns[0], asns[1:])
+	}
+	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -25,6 +26,9 @@ const inventory = `
 {kind: Router, name: edge1, address: 192.0.2.1, asn: 65001, group: edge, validation: ibgp-9117, profile: frr, max_prefix: 100}
 `
 
+// now is an hour after the time at which rpkiClientJSON was written.
+var now = time.Date(2026, 12, 21, 5, 0, 0, 0, time.UTC)
+
 // rpkiClientJSON is a list of VRPs as rpki-client writes it.
 const rpkiClientJSON = `{"metadata": {"buildtime": "2026-12-21T04:00:00Z", "roas": 6}, "roas": [
 	{"asn": 65010, "prefix": "203.0.113.0/24", "maxLength": 24, "ta": "ripe", "expires": 1797900000},
@@ -44,13 +48,14 @@ func FuzzCheck(f *testing.F) {
 	}
 	all := manifest.Protos(docs)
 	f.Add(rpkiClientJSON)
+	f.Add(`{"aspas": [{"customer": "AS1", "providers": ["AS2"]}], "metadata": {"generated": 1}}`)
 	f.Add(`{"roas": [{"asn": "AS0", "prefix": "::/0"}]}`)
 	f.Fuzz(func(t *testing.T, text string) {
-		found, err := Check(strings.NewReader(text), all, OperatorASNs(all))
-		if err != nil && found != nil {
+		found, err := Check(strings.NewReader(text), all, OperatorASNs(all), now)
+		if err != nil && found.Warnings != nil {
 			t.Errorf("Check() = %v, %v; want no findings with an error", found, err)
 		}
-		for _, one := range found {
+		for _, one := range found.Warnings {
 			if !strings.HasPrefix(one.Place, "customer ") {
 				t.Errorf("finding = %v, want a Place that begins with \"customer \"", one)
 			}
@@ -74,12 +79,12 @@ func TestCheckReportsInvalidAndUncoveredPrefixes(t *testing.T) {
 	}
 	for name, file := range map[string]string{"rpki-client": rpkiClientJSON, "a byte-order mark": "\ufeff" + rpkiClientJSON, "UTF-16": "\xff\xfe" + wide.String(), "Routinator": regexp.MustCompile(`"asn": ([0-9]+)`).ReplaceAllString(rpkiClientJSON, `"asn": "AS$1"`)} {
 		t.Run(name, func(t *testing.T) {
-			found, err := Check(strings.NewReader(file), all, OperatorASNs(all))
+			found, err := Check(strings.NewReader(file), all, OperatorASNs(all), now)
 			if err != nil {
 				t.Fatal(err)
 			}
 			var got []string
-			for _, f := range found {
+			for _, f := range found.Warnings {
 				got = append(got, f.String())
 			}
 			// A customer's prefix may be originated by the AS in the customer's tags or by the
@@ -95,7 +100,7 @@ func TestCheckReportsInvalidAndUncoveredPrefixes(t *testing.T) {
 		})
 	}
 	for name, file := range map[string]string{"empty": "", "no VRPs": `{"roas": []}`, "cut off": rpkiClientJSON[:400], "another file": `{"customers": [1]}`, "a damaged prefix": `{"roas": [{"asn": 1, "prefix": "x"}]}`} {
-		if found, err := Check(strings.NewReader(file), all, nil); err == nil {
+		if found, err := Check(strings.NewReader(file), all, nil, now); err == nil {
 			t.Errorf("%s: Check() = %v, nil; want an error", name, found)
 		}
 	}
@@ -105,12 +110,12 @@ func TestCheckReportsInvalidAndUncoveredPrefixes(t *testing.T) {
 // single value, but accepts a long list of small values.
 func TestCheckLimitsNestingAndValueSize(t *testing.T) {
 	for want, file := range map[string]string{"levels deep": strings.Repeat("[", 100), "a value is larger than": `{"roas": [{"ta": "` + strings.Repeat("a", 2*maxValue)} {
-		if _, err := Check(strings.NewReader(file), nil, nil); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := Check(strings.NewReader(file), nil, nil, now); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("Check() error = %v, want one containing %q", err, want)
 		}
 	}
 	long := `{"roas": [` + strings.Repeat(`{"asn": 1, "prefix": "192.0.2.0/24", "ta": "`+strings.Repeat("a", 1000)+`"},`, 2000) + `{"asn": 1, "prefix": "::/0"}]}`
-	if _, err := Check(strings.NewReader(long), nil, nil); err != nil {
+	if _, err := Check(strings.NewReader(long), nil, nil, now); err != nil {
 		t.Errorf("Check of a list longer than the limit for one value: %v, want no error", err)
 	}
 }
@@ -120,7 +125,7 @@ func TestCheckLimitsNestingAndValueSize(t *testing.T) {
 func TestCheckRejectsTruncatedList(t *testing.T) {
 	const list = `{"roas": [{"asn": 1, "prefix": "192.0.2.0/24"}, {"asn": 2, "prefix": "::/0"}]}`
 	for length := range len(list) {
-		if _, err := Check(strings.NewReader(list[:length]), nil, nil); !errors.Is(err, errIncomplete) {
+		if _, err := Check(strings.NewReader(list[:length]), nil, nil, now); !errors.Is(err, errIncomplete) {
 			t.Errorf("Check(%q) error = %v, want %v", list[:length], err, errIncomplete)
 		}
 	}
@@ -130,7 +135,7 @@ func TestCheckRejectsTruncatedList(t *testing.T) {
 func TestCheckNamesSyntaxError(t *testing.T) {
 	const list = `{"roas": [{"asn": 1 "prefix": "192.0.2.0/24"}]}`
 	const want = `invalid character '"'`
-	if _, err := Check(strings.NewReader(list), nil, nil); err == nil || !strings.Contains(err.Error(), want) {
+	if _, err := Check(strings.NewReader(list), nil, nil, now); err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("Check(%q) error = %v, want one with %q", list, err, want)
 	}
 }

@@ -90,6 +90,7 @@ func (h *History) Analyze(in *Input) *Analysis {
 	out.Filters = a.collectFilters()
 	out.Floods = a.describeFloods()
 	out.Unchecked = len(a.unchecked)
+	out.Vectors = h.filteredVectors()
 	out.Unexplained = received - a.delivered*out.Usual
 	for _, f := range out.Floods {
 		out.Unexplained -= f.Rate
@@ -260,6 +261,7 @@ func (a *analyzer) updateFlood(f *trackedFlood, samples, usual []*sample, target
 		}
 	}
 	f.lastSeen = a.To
+	f.vectors = withVectorsOf(f.vectors, samples)
 	f.examples = nil
 	for i := 0; i < len(samples); i += 1 + len(samples)/maxExamples {
 		f.examples = append(f.examples, samples[i].Sample)

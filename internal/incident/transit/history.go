@@ -8,6 +8,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/traffic/signature"
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/space"
 )
 
@@ -59,6 +60,7 @@ type trackedFlood struct {
 	treatment treatment
 	targets   []netip.Prefix
 	moves     int
+	vectors   []attack.Vector
 	lastSeen  time.Time
 	// These fields describe the flood when it was last seen.
 	examples       []signature.Sample
@@ -103,6 +105,7 @@ func (h *History) track(match flowspec.Match, kind OwnerKind, t treatment) *trac
 		if replaced {
 			added.targets = space.Fewest(slices.Concat(added.targets, f.targets))
 			added.moves = max(added.moves, f.moves)
+			added.vectors = append(added.vectors, f.vectors...)
 		}
 		return replaced
 	})

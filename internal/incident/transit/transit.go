@@ -11,7 +11,7 @@
 //  4. It covers the targets with a few prefixes (cover.go), and excludes the traffic that must not
 //     be filtered (spare.go).
 //
-// Analysis.Request and Analysis.Configuration write the filters for the provider (request.go).
+// Analysis.RequestText and Analysis.Configuration write the filters for the provider (request.go).
 // The filters may cover protected addresses, so tidegate never announces them.
 package transit
 
@@ -97,6 +97,12 @@ type Analysis struct {
 	// Unchecked is the number of customers and protected blocks whose baseline was unavailable for a
 	// discard. The filters cover only their attacked addresses.
 	Unchecked int
+	// Vectors lists the attack vectors of the floods that the filters cover, sorted.
+	Vectors []attack.Vector
+	// CauseUnknown is true if the circuit is full, although there are neither floods nor filters.
+	CauseUnknown bool
+	// Requester heads the request. It is zero unless the caller sets it in a copy of the analysis.
+	Requester Requester
 }
 
 // Flood is the traffic that has one match and goes to addresses of one kind of owner.

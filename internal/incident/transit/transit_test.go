@@ -296,9 +296,13 @@ func TestRequestEitherAddsToOrReplacesEarlierFilters(t *testing.T) {
 	const adds, replaces = "These filters add to", "It replaces the filter"
 	w := (&network{}).start(t)
 	a := w.analyze(stream{reflection(123, 468, 468), w.server(0), 30e9})
+	configuration, err := a.Configuration(acl.Junos)
+	if err != nil {
+		t.Fatal(err)
+	}
 	for _, row := range []struct{ request, want, unwanted string }{
 		{a.RequestText(), adds, replaces},
-		{a.Configuration(acl.Junos), replaces, adds},
+		{configuration, replaces, adds},
 	} {
 		if !strings.Contains(row.request, row.want) || strings.Contains(row.request, row.unwanted) {
 			t.Errorf("want a request with %q and without %q, got:\n%s", row.want, row.unwanted, row.request)

@@ -1,6 +1,7 @@
 package mail
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -23,6 +24,11 @@ type Message struct {
 	// References is the header of that name (RFC 5322, section 3.6.4). It is empty if the email
 	// belongs to no thread.
 	References string
+	// ReplyTo replaces the configured address for replies, unless it is empty.
+	ReplyTo string
+	// FromPerson is true if a person sends the email. It is then not marked as automatic, because
+	// ticket systems set such emails aside.
+	FromPerson bool
 }
 
 // OneLine returns text without line breaks and control characters, truncated if it is very long.
@@ -66,8 +72,8 @@ func (c *Config) Send(ctx context.Context, m Message) error {
 func (c *Config) encode(m Message) (*mail.Msg, error) {
 	msg := mail.NewMsg(mail.WithNoDefaultUserAgent())
 	err := errors.Join(msg.From(c.From), msg.To(m.To))
-	if c.ReplyTo != "" {
-		err = errors.Join(err, msg.ReplyTo(c.ReplyTo))
+	if replyTo := cmp.Or(m.ReplyTo, c.ReplyTo); replyTo != "" {
+		err = errors.Join(err, msg.ReplyTo(replyTo))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("invalid sender, recipient or reply-to address: %w", err)
@@ -78,8 +84,10 @@ func (c *Config) encode(m Message) (*mail.Msg, error) {
 		msg.SetGenHeader("In-Reply-To", ancestors[len(ancestors)-1])
 	}
 	msg.SetDate()
-	// This header suppresses automatic replies (RFC 3834).
-	msg.SetGenHeader("Auto-Submitted", "auto-generated")
+	if !m.FromPerson {
+		// This header suppresses automatic replies (RFC 3834).
+		msg.SetGenHeader("Auto-Submitted", "auto-generated")
+	}
 	msg.Subject(m.Subject)
 	msg.SetBodyString(mail.TypeTextPlain, m.Body)
 	return msg, nil

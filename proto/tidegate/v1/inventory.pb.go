@@ -1752,9 +1752,19 @@ type Upstream struct {
 	// The default is true if flowspec is set.
 	MergeRules *bool `protobuf:"varint,321,opt,name=merge_rules,json=mergeRules,proto3,oneof" json:"merge_rules,omitempty"`
 	// The prefixes that the provider has agreed to scrub when they are announced to it.
-	Diverts       []string `protobuf:"bytes,322,rep,name=diverts,proto3" json:"diverts,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Diverts []string `protobuf:"bytes,322,rep,name=diverts,proto3" json:"diverts,omitempty"`
+	// The AS from which the scrubbing centre announces these prefixes. If it is unset, a ROA for the edge router's AS or for the centre's is accepted.
+	OriginAsn uint32 `protobuf:"varint,323,opt,name=origin_asn,json=originAsn,proto3" json:"origin_asn,omitempty"`
+	// The provider's identifier of the circuit, which requests for filters quote.
+	CircuitId string `protobuf:"bytes,324,opt,name=circuit_id,json=circuitId,proto3" json:"circuit_id,omitempty"`
+	// How the provider can reach you, such as "noc@example.net, +49 30 1234". The default is desk.contacts, or else the mail address, of the config file.
+	ReplyTo string `protobuf:"bytes,325,opt,name=reply_to,json=replyTo,proto3" json:"reply_to,omitempty"`
+	// The mail addresses to which requests for filters are sent.
+	RequestTo []string `protobuf:"bytes,326,rep,name=request_to,json=requestTo,proto3" json:"request_to,omitempty"`
+	// The name of a secret in the nodes' config files. It holds the URL to which requests for filters are posted.
+	RequestWebhook string `protobuf:"bytes,327,opt,name=request_webhook,json=requestWebhook,proto3" json:"request_webhook,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Upstream) Reset() {
@@ -1911,6 +1921,41 @@ func (x *Upstream) GetDiverts() []string {
 		return x.Diverts
 	}
 	return nil
+}
+
+func (x *Upstream) GetOriginAsn() uint32 {
+	if x != nil {
+		return x.OriginAsn
+	}
+	return 0
+}
+
+func (x *Upstream) GetCircuitId() string {
+	if x != nil {
+		return x.CircuitId
+	}
+	return ""
+}
+
+func (x *Upstream) GetReplyTo() string {
+	if x != nil {
+		return x.ReplyTo
+	}
+	return ""
+}
+
+func (x *Upstream) GetRequestTo() []string {
+	if x != nil {
+		return x.RequestTo
+	}
+	return nil
+}
+
+func (x *Upstream) GetRequestWebhook() string {
+	if x != nil {
+		return x.RequestWebhook
+	}
+	return ""
 }
 
 // UpstreamRouter is an edge router with a link to the provider.
@@ -4221,7 +4266,7 @@ const file_tidegate_v1_inventory_proto_rawDesc = "" +
 	"\x05trust\x18\x02 \x01(\x01H\x00R\x05trust\x88\x01\x01\x12\x12\n" +
 	"\x04note\x18\x03 \x01(\tR\x04note\x12<\n" +
 	"\tdetection\x18\x04 \x01(\v2\x1e.tidegate.v1.DetectionSettingsR\tdetectionB\b\n" +
-	"\x06_trust\"\xcb\x04\n" +
+	"\x06_trust\"\xf1\x05\n" +
 	"\bUpstream\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03asn\x18\x02 \x01(\rR\x03asn\x125\n" +
@@ -4243,7 +4288,15 @@ const file_tidegate_v1_inventory_proto_rawDesc = "" +
 	"\bflowspec\x18\xc0\x02 \x03(\tR\bflowspec\x12%\n" +
 	"\vmerge_rules\x18\xc1\x02 \x01(\bH\x00R\n" +
 	"mergeRules\x88\x01\x01\x12\x19\n" +
-	"\adiverts\x18\xc2\x02 \x03(\tR\adivertsB\x0e\n" +
+	"\adiverts\x18\xc2\x02 \x03(\tR\adiverts\x12\x1e\n" +
+	"\n" +
+	"origin_asn\x18\xc3\x02 \x01(\rR\toriginAsn\x12\x1e\n" +
+	"\n" +
+	"circuit_id\x18\xc4\x02 \x01(\tR\tcircuitId\x12\x1a\n" +
+	"\breply_to\x18\xc5\x02 \x01(\tR\areplyTo\x12\x1e\n" +
+	"\n" +
+	"request_to\x18\xc6\x02 \x03(\tR\trequestTo\x12(\n" +
+	"\x0frequest_webhook\x18\xc7\x02 \x01(\tR\x0erequestWebhookB\x0e\n" +
 	"\f_merge_rules\"x\n" +
 	"\x0eUpstreamRouter\x12\x16\n" +
 	"\x06router\x18\x01 \x01(\tR\x06router\x12\x1c\n" +

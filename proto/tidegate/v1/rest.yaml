@@ -48,6 +48,8 @@ http:
     - {selector: tidegate.v1.UpstreamService.ListUpstreams, get: "/v1/upstreams"}
     - {selector: tidegate.v1.UpstreamService.ReportLoad, post: "/v1/upstreams/{upstream}:load", body: "*"}
     - {selector: tidegate.v1.TransitService.AnalyzeTransit, get: "/v1/transit"}
+    - {selector: tidegate.v1.TransitService.SendProviderRequest, post: "/v1/transit/requests", body: "*"}
+    - {selector: tidegate.v1.TransitService.ListProviderRequests, get: "/v1/transit/requests"}
     - {selector: tidegate.v1.ScrubberService.ListScrubbers, get: "/v1/scrubbers"}
     - {selector: tidegate.v1.QualificationService.GetQualification, get: "/v1/qualifications/{router}"}
     - {selector: tidegate.v1.QualificationService.SetTestRules, post: "/v1/qualifications/{router}:test", body: "*"}

@@ -27,6 +27,7 @@ type AnalyzeTransitRequest struct {
 	// The name of the Upstream document. It may be empty if only one upstream exists or is full.
 	Upstream string `protobuf:"bytes,1,opt,name=upstream,proto3" json:"upstream,omitempty"`
 	// The format of the request: text, junos, iosxr, eos, sros or nftables. The default is text.
+	// The call fails if a router's format cannot express all filters of the text, or if there are none.
 	Format        string `protobuf:"bytes,2,opt,name=format,proto3" json:"format,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -100,8 +101,12 @@ type AnalyzeTransitResponse struct {
 	UsualBitsPerSecond *float64 `protobuf:"fixed64,10,opt,name=usual_bits_per_second,json=usualBitsPerSecond,proto3,oneof" json:"usual_bits_per_second,omitempty"`
 	// The message or the router configuration for the provider. It names no customer, and is empty if
 	// there is nothing to request.
-	Request       string    `protobuf:"bytes,11,opt,name=request,proto3" json:"request,omitempty"`
-	Read          *ReadInfo `protobuf:"bytes,12,opt,name=read,proto3" json:"read,omitempty"`
+	Request string    `protobuf:"bytes,11,opt,name=request,proto3" json:"request,omitempty"`
+	Read    *ReadInfo `protobuf:"bytes,12,opt,name=read,proto3" json:"read,omitempty"`
+	// The attack vectors that the filters are against, including those that have paused.
+	Vectors []string `protobuf:"bytes,20,rep,name=vectors,proto3" json:"vectors,omitempty"`
+	// The mail addresses and the webhook to which SendProviderRequest would send the request.
+	Recipients    []string `protobuf:"bytes,21,rep,name=recipients,proto3" json:"recipients,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -220,6 +225,20 @@ func (x *AnalyzeTransitResponse) GetRead() *ReadInfo {
 	return nil
 }
 
+func (x *AnalyzeTransitResponse) GetVectors() []string {
+	if x != nil {
+		return x.Vectors
+	}
+	return nil
+}
+
+func (x *AnalyzeTransitResponse) GetRecipients() []string {
+	if x != nil {
+		return x.Recipients
+	}
+	return nil
+}
+
 // TransitFlood is the traffic that has one match and goes to addresses of one kind of owner.
 type TransitFlood struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -334,7 +353,8 @@ type TransitFilter struct {
 	// The rate of the floods that it matches now. It is 0 if they have stopped, or if the provider
 	// filters them.
 	BitsPerSecond float64 `protobuf:"fixed64,2,opt,name=bits_per_second,json=bitsPerSecond,proto3" json:"bits_per_second,omitempty"`
-	// The estimated rate of the usual traffic that it drops, or unset if that is unknown.
+	// The estimated rate of the usual traffic that it drops, or unset if that is unknown. A value
+	// of 0 means that it is too small for the samples to show.
 	CostBitsPerSecond *float64 `protobuf:"fixed64,3,opt,name=cost_bits_per_second,json=costBitsPerSecond,proto3,oneof" json:"cost_bits_per_second,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
@@ -395,10 +415,10 @@ var File_tidegate_v1_transit_proto protoreflect.FileDescriptor
 
 const file_tidegate_v1_transit_proto_rawDesc = "" +
 	"\n" +
-	"\x19tidegate/v1/transit.proto\x12\vtidegate.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1ctidegate/v1/mitigation.proto\"K\n" +
+	"\x19tidegate/v1/transit.proto\x12\vtidegate.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1ctidegate/v1/mitigation.proto\x1a\"tidegate/v1/provider_request.proto\"K\n" +
 	"\x15AnalyzeTransitRequest\x12\x1a\n" +
 	"\bupstream\x18\x01 \x01(\tR\bupstream\x12\x16\n" +
-	"\x06format\x18\x02 \x01(\tR\x06format\"\xb8\x04\n" +
+	"\x06format\x18\x02 \x01(\tR\x06format\"\xf2\x04\n" +
 	"\x16AnalyzeTransitResponse\x12\x1a\n" +
 	"\bupstream\x18\x01 \x01(\tR\bupstream\x12\x18\n" +
 	"\aunknown\x18\x02 \x01(\tR\aunknown\x12.\n" +
@@ -412,7 +432,11 @@ const file_tidegate_v1_transit_proto_rawDesc = "" +
 	"\x15usual_bits_per_second\x18\n" +
 	" \x01(\x01H\x00R\x12usualBitsPerSecond\x88\x01\x01\x12\x18\n" +
 	"\arequest\x18\v \x01(\tR\arequest\x12)\n" +
-	"\x04read\x18\f \x01(\v2\x15.tidegate.v1.ReadInfoR\x04readB\x18\n" +
+	"\x04read\x18\f \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\x12\x18\n" +
+	"\avectors\x18\x14 \x03(\tR\avectors\x12\x1e\n" +
+	"\n" +
+	"recipients\x18\x15 \x03(\tR\n" +
+	"recipientsB\x18\n" +
 	"\x16_usual_bits_per_second\"\x87\x02\n" +
 	"\fTransitFlood\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\tR\x05owner\x12\x1c\n" +
@@ -427,9 +451,11 @@ const file_tidegate_v1_transit_proto_rawDesc = "" +
 	"\x04rule\x18\x01 \x01(\tR\x04rule\x12&\n" +
 	"\x0fbits_per_second\x18\x02 \x01(\x01R\rbitsPerSecond\x124\n" +
 	"\x14cost_bits_per_second\x18\x03 \x01(\x01H\x00R\x11costBitsPerSecond\x88\x01\x01B\x17\n" +
-	"\x15_cost_bits_per_second2k\n" +
+	"\x15_cost_bits_per_second2\xc2\x02\n" +
 	"\x0eTransitService\x12Y\n" +
-	"\x0eAnalyzeTransit\x12\".tidegate.v1.AnalyzeTransitRequest\x1a#.tidegate.v1.AnalyzeTransitResponseB;Z9github.com/tidegate/tidegate/proto/tidegate/v1;tidegatev1b\x06proto3"
+	"\x0eAnalyzeTransit\x12\".tidegate.v1.AnalyzeTransitRequest\x1a#.tidegate.v1.AnalyzeTransitResponse\x12h\n" +
+	"\x13SendProviderRequest\x12'.tidegate.v1.SendProviderRequestRequest\x1a(.tidegate.v1.SendProviderRequestResponse\x12k\n" +
+	"\x14ListProviderRequests\x12(.tidegate.v1.ListProviderRequestsRequest\x1a).tidegate.v1.ListProviderRequestsResponseB;Z9github.com/tidegate/tidegate/proto/tidegate/v1;tidegatev1b\x06proto3"
 
 var (
 	file_tidegate_v1_transit_proto_rawDescOnce sync.Once
@@ -445,12 +471,16 @@ func file_tidegate_v1_transit_proto_rawDescGZIP() []byte {
 
 var file_tidegate_v1_transit_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_tidegate_v1_transit_proto_goTypes = []any{
-	(*AnalyzeTransitRequest)(nil),  // 0: tidegate.v1.AnalyzeTransitRequest
-	(*AnalyzeTransitResponse)(nil), // 1: tidegate.v1.AnalyzeTransitResponse
-	(*TransitFlood)(nil),           // 2: tidegate.v1.TransitFlood
-	(*TransitFilter)(nil),          // 3: tidegate.v1.TransitFilter
-	(*timestamppb.Timestamp)(nil),  // 4: google.protobuf.Timestamp
-	(*ReadInfo)(nil),               // 5: tidegate.v1.ReadInfo
+	(*AnalyzeTransitRequest)(nil),        // 0: tidegate.v1.AnalyzeTransitRequest
+	(*AnalyzeTransitResponse)(nil),       // 1: tidegate.v1.AnalyzeTransitResponse
+	(*TransitFlood)(nil),                 // 2: tidegate.v1.TransitFlood
+	(*TransitFilter)(nil),                // 3: tidegate.v1.TransitFilter
+	(*timestamppb.Timestamp)(nil),        // 4: google.protobuf.Timestamp
+	(*ReadInfo)(nil),                     // 5: tidegate.v1.ReadInfo
+	(*SendProviderRequestRequest)(nil),   // 6: tidegate.v1.SendProviderRequestRequest
+	(*ListProviderRequestsRequest)(nil),  // 7: tidegate.v1.ListProviderRequestsRequest
+	(*SendProviderRequestResponse)(nil),  // 8: tidegate.v1.SendProviderRequestResponse
+	(*ListProviderRequestsResponse)(nil), // 9: tidegate.v1.ListProviderRequestsResponse
 }
 var file_tidegate_v1_transit_proto_depIdxs = []int32{
 	4, // 0: tidegate.v1.AnalyzeTransitResponse.from:type_name -> google.protobuf.Timestamp
@@ -459,9 +489,13 @@ var file_tidegate_v1_transit_proto_depIdxs = []int32{
 	3, // 3: tidegate.v1.AnalyzeTransitResponse.filters:type_name -> tidegate.v1.TransitFilter
 	5, // 4: tidegate.v1.AnalyzeTransitResponse.read:type_name -> tidegate.v1.ReadInfo
 	0, // 5: tidegate.v1.TransitService.AnalyzeTransit:input_type -> tidegate.v1.AnalyzeTransitRequest
-	1, // 6: tidegate.v1.TransitService.AnalyzeTransit:output_type -> tidegate.v1.AnalyzeTransitResponse
-	6, // [6:7] is the sub-list for method output_type
-	5, // [5:6] is the sub-list for method input_type
+	6, // 6: tidegate.v1.TransitService.SendProviderRequest:input_type -> tidegate.v1.SendProviderRequestRequest
+	7, // 7: tidegate.v1.TransitService.ListProviderRequests:input_type -> tidegate.v1.ListProviderRequestsRequest
+	1, // 8: tidegate.v1.TransitService.AnalyzeTransit:output_type -> tidegate.v1.AnalyzeTransitResponse
+	8, // 9: tidegate.v1.TransitService.SendProviderRequest:output_type -> tidegate.v1.SendProviderRequestResponse
+	9, // 10: tidegate.v1.TransitService.ListProviderRequests:output_type -> tidegate.v1.ListProviderRequestsResponse
+	8, // [8:11] is the sub-list for method output_type
+	5, // [5:8] is the sub-list for method input_type
 	5, // [5:5] is the sub-list for extension type_name
 	5, // [5:5] is the sub-list for extension extendee
 	0, // [0:5] is the sub-list for field type_name
@@ -473,6 +507,7 @@ func file_tidegate_v1_transit_proto_init() {
 		return
 	}
 	file_tidegate_v1_mitigation_proto_init()
+	file_tidegate_v1_provider_request_proto_init()
 	file_tidegate_v1_transit_proto_msgTypes[1].OneofWrappers = []any{}
 	file_tidegate_v1_transit_proto_msgTypes[3].OneofWrappers = []any{}
 	type x struct{}

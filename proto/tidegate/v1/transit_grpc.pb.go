@@ -19,20 +19,30 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	TransitService_AnalyzeTransit_FullMethodName = "/tidegate.v1.TransitService/AnalyzeTransit"
+	TransitService_AnalyzeTransit_FullMethodName       = "/tidegate.v1.TransitService/AnalyzeTransit"
+	TransitService_SendProviderRequest_FullMethodName  = "/tidegate.v1.TransitService/SendProviderRequest"
+	TransitService_ListProviderRequests_FullMethodName = "/tidegate.v1.TransitService/ListProviderRequests"
 )
 
 // TransitServiceClient is the client API for TransitService service.
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// TransitService analyses the traffic on transit circuits. It is for the staff only, because its
-// responses describe all customers.
+// TransitService analyses the traffic on transit circuits, and sends their providers requests for
+// filters. It is for the staff only, because its responses describe all customers.
 type TransitServiceClient interface {
 	// AnalyzeTransit returns the floods on the circuit from one upstream, and the request that asks
 	// the provider to filter them. It changes nothing. The leader answers if it can, because only it
 	// knows the circuits' loads.
 	AnalyzeTransit(ctx context.Context, in *AnalyzeTransitRequest, opts ...grpc.CallOption) (*AnalyzeTransitResponse, error)
+	// SendProviderRequest sends a request to the mail addresses and the webhook in an Upstream
+	// document, and records it. It waits a few seconds for the delivery. The leader retries a failed
+	// delivery for 15 minutes. A call with the ID of an earlier one sends nothing, and returns that
+	// call's request.
+	SendProviderRequest(ctx context.Context, in *SendProviderRequestRequest, opts ...grpc.CallOption) (*SendProviderRequestResponse, error)
+	// ListProviderRequests returns the requests that were sent to a provider, their delivery and
+	// effect, and the request to remove their filters.
+	ListProviderRequests(ctx context.Context, in *ListProviderRequestsRequest, opts ...grpc.CallOption) (*ListProviderRequestsResponse, error)
 }
 
 type transitServiceClient struct {
@@ -53,17 +63,45 @@ func (c *transitServiceClient) AnalyzeTransit(ctx context.Context, in *AnalyzeTr
 	return out, nil
 }
 
+func (c *transitServiceClient) SendProviderRequest(ctx context.Context, in *SendProviderRequestRequest, opts ...grpc.CallOption) (*SendProviderRequestResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SendProviderRequestResponse)
+	err := c.cc.Invoke(ctx, TransitService_SendProviderRequest_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *transitServiceClient) ListProviderRequests(ctx context.Context, in *ListProviderRequestsRequest, opts ...grpc.CallOption) (*ListProviderRequestsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListProviderRequestsResponse)
+	err := c.cc.Invoke(ctx, TransitService_ListProviderRequests_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // TransitServiceServer is the server API for TransitService service.
 // All implementations must embed UnimplementedTransitServiceServer
 // for forward compatibility.
 //
-// TransitService analyses the traffic on transit circuits. It is for the staff only, because its
-// responses describe all customers.
+// TransitService analyses the traffic on transit circuits, and sends their providers requests for
+// filters. It is for the staff only, because its responses describe all customers.
 type TransitServiceServer interface {
 	// AnalyzeTransit returns the floods on the circuit from one upstream, and the request that asks
 	// the provider to filter them. It changes nothing. The leader answers if it can, because only it
 	// knows the circuits' loads.
 	AnalyzeTransit(context.Context, *AnalyzeTransitRequest) (*AnalyzeTransitResponse, error)
+	// SendProviderRequest sends a request to the mail addresses and the webhook in an Upstream
+	// document, and records it. It waits a few seconds for the delivery. The leader retries a failed
+	// delivery for 15 minutes. A call with the ID of an earlier one sends nothing, and returns that
+	// call's request.
+	SendProviderRequest(context.Context, *SendProviderRequestRequest) (*SendProviderRequestResponse, error)
+	// ListProviderRequests returns the requests that were sent to a provider, their delivery and
+	// effect, and the request to remove their filters.
+	ListProviderRequests(context.Context, *ListProviderRequestsRequest) (*ListProviderRequestsResponse, error)
 	mustEmbedUnimplementedTransitServiceServer()
 }
 
@@ -76,6 +114,12 @@ type UnimplementedTransitServiceServer struct{}
 
 func (UnimplementedTransitServiceServer) AnalyzeTransit(context.Context, *AnalyzeTransitRequest) (*AnalyzeTransitResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method AnalyzeTransit not implemented")
+}
+func (UnimplementedTransitServiceServer) SendProviderRequest(context.Context, *SendProviderRequestRequest) (*SendProviderRequestResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SendProviderRequest not implemented")
+}
+func (UnimplementedTransitServiceServer) ListProviderRequests(context.Context, *ListProviderRequestsRequest) (*ListProviderRequestsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListProviderRequests not implemented")
 }
 func (UnimplementedTransitServiceServer) mustEmbedUnimplementedTransitServiceServer() {}
 func (UnimplementedTransitServiceServer) testEmbeddedByValue()                        {}
@@ -116,6 +160,42 @@ func _TransitService_AnalyzeTransit_Handler(srv interface{}, ctx context.Context
 	return interceptor(ctx, in, info, handler)
 }
 
+func _TransitService_SendProviderRequest_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SendProviderRequestRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TransitServiceServer).SendProviderRequest(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: TransitService_SendProviderRequest_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TransitServiceServer).SendProviderRequest(ctx, req.(*SendProviderRequestRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _TransitService_ListProviderRequests_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListProviderRequestsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TransitServiceServer).ListProviderRequests(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: TransitService_ListProviderRequests_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TransitServiceServer).ListProviderRequests(ctx, req.(*ListProviderRequestsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // TransitService_ServiceDesc is the grpc.ServiceDesc for TransitService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -126,6 +206,14 @@ var TransitService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "AnalyzeTransit",
 			Handler:    _TransitService_AnalyzeTransit_Handler,
+		},
+		{
+			MethodName: "SendProviderRequest",
+			Handler:    _TransitService_SendProviderRequest_Handler,
+		},
+		{
+			MethodName: "ListProviderRequests",
+			Handler:    _TransitService_ListProviderRequests_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -242,6 +242,8 @@ type UpstreamStatus struct {
 	Routes uint32 `protobuf:"varint,8,opt,name=routes,proto3" json:"routes,omitempty"`
 	// The maximum number of blackhole routes that the upstream accepts, or 0 if there is no limit.
 	MaxRoutes uint32 `protobuf:"varint,9,opt,name=max_routes,json=maxRoutes,proto3" json:"max_routes,omitempty"`
+	// What has become of the latest request for filters. It is unset once that is of no more concern.
+	Request *ProviderProgress `protobuf:"bytes,323,opt,name=request,proto3" json:"request,omitempty"`
 	// The effect of a blackhole at this upstream: full or partial.
 	Effect   string             `protobuf:"bytes,10,opt,name=effect,proto3" json:"effect,omitempty"`
 	Sessions []*UpstreamSession `protobuf:"bytes,11,rep,name=sessions,proto3" json:"sessions,omitempty"`
@@ -354,6 +356,13 @@ func (x *UpstreamStatus) GetMaxRoutes() uint32 {
 		return x.MaxRoutes
 	}
 	return 0
+}
+
+func (x *UpstreamStatus) GetRequest() *ProviderProgress {
+	if x != nil {
+		return x.Request
+	}
+	return nil
 }
 
 func (x *UpstreamStatus) GetEffect() string {
@@ -720,7 +729,7 @@ var File_tidegate_v1_upstream_proto protoreflect.FileDescriptor
 
 const file_tidegate_v1_upstream_proto_rawDesc = "" +
 	"\n" +
-	"\x1atidegate/v1/upstream.proto\x12\vtidegate.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1ctidegate/v1/mitigation.proto\x1a\x19tidegate/v1/traffic.proto\"r\n" +
+	"\x1atidegate/v1/upstream.proto\x12\vtidegate.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1ctidegate/v1/mitigation.proto\x1a\"tidegate/v1/provider_request.proto\x1a\x19tidegate/v1/traffic.proto\"r\n" +
 	"\x11ReportLoadRequest\x12\x1a\n" +
 	"\bupstream\x18\x01 \x01(\tR\bupstream\x12\x12\n" +
 	"\x04rate\x18\x02 \x01(\tR\x04rate\x12-\n" +
@@ -730,7 +739,7 @@ const file_tidegate_v1_upstream_proto_rawDesc = "" +
 	"\x14ListUpstreamsRequest\"}\n" +
 	"\x15ListUpstreamsResponse\x129\n" +
 	"\tupstreams\x18\x01 \x03(\v2\x1b.tidegate.v1.UpstreamStatusR\tupstreams\x12)\n" +
-	"\x04read\x18\x02 \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\"\xae\x05\n" +
+	"\x04read\x18\x02 \x01(\v2\x15.tidegate.v1.ReadInfoR\x04read\"\xe8\x05\n" +
 	"\x0eUpstreamStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03asn\x18\x02 \x01(\rR\x03asn\x127\n" +
@@ -741,7 +750,8 @@ const file_tidegate_v1_upstream_proto_rawDesc = "" +
 	"\x04full\x18\a \x01(\bR\x04full\x12\x16\n" +
 	"\x06routes\x18\b \x01(\rR\x06routes\x12\x1d\n" +
 	"\n" +
-	"max_routes\x18\t \x01(\rR\tmaxRoutes\x12\x16\n" +
+	"max_routes\x18\t \x01(\rR\tmaxRoutes\x128\n" +
+	"\arequest\x18\xc3\x02 \x01(\v2\x1d.tidegate.v1.ProviderProgressR\arequest\x12\x16\n" +
 	"\x06effect\x18\n" +
 	" \x01(\tR\x06effect\x128\n" +
 	"\bsessions\x18\v \x03(\v2\x1c.tidegate.v1.UpstreamSessionR\bsessions\x12\x18\n" +
@@ -811,30 +821,32 @@ var file_tidegate_v1_upstream_proto_goTypes = []any{
 	(*durationpb.Duration)(nil),   // 9: google.protobuf.Duration
 	(*ReadInfo)(nil),              // 10: tidegate.v1.ReadInfo
 	(*timestamppb.Timestamp)(nil), // 11: google.protobuf.Timestamp
-	(*Incident)(nil),              // 12: tidegate.v1.Incident
+	(*ProviderProgress)(nil),      // 12: tidegate.v1.ProviderProgress
+	(*Incident)(nil),              // 13: tidegate.v1.Incident
 }
 var file_tidegate_v1_upstream_proto_depIdxs = []int32{
 	9,  // 0: tidegate.v1.ReportLoadRequest.over:type_name -> google.protobuf.Duration
 	4,  // 1: tidegate.v1.ListUpstreamsResponse.upstreams:type_name -> tidegate.v1.UpstreamStatus
 	10, // 2: tidegate.v1.ListUpstreamsResponse.read:type_name -> tidegate.v1.ReadInfo
 	11, // 3: tidegate.v1.UpstreamStatus.reported:type_name -> google.protobuf.Timestamp
-	5,  // 4: tidegate.v1.UpstreamStatus.sessions:type_name -> tidegate.v1.UpstreamSession
-	6,  // 5: tidegate.v1.UpstreamStatus.asked:type_name -> tidegate.v1.UpstreamRoute
-	7,  // 6: tidegate.v1.UpstreamStatus.flowspec:type_name -> tidegate.v1.ProviderPeer
-	12, // 7: tidegate.v1.UpstreamStatus.incident:type_name -> tidegate.v1.Incident
-	11, // 8: tidegate.v1.UpstreamRoute.until:type_name -> google.protobuf.Timestamp
-	5,  // 9: tidegate.v1.ProviderPeer.session:type_name -> tidegate.v1.UpstreamSession
-	8,  // 10: tidegate.v1.ProviderPeer.rules:type_name -> tidegate.v1.ProviderRule
-	11, // 11: tidegate.v1.ProviderRule.until:type_name -> google.protobuf.Timestamp
-	0,  // 12: tidegate.v1.UpstreamService.ReportLoad:input_type -> tidegate.v1.ReportLoadRequest
-	2,  // 13: tidegate.v1.UpstreamService.ListUpstreams:input_type -> tidegate.v1.ListUpstreamsRequest
-	1,  // 14: tidegate.v1.UpstreamService.ReportLoad:output_type -> tidegate.v1.ReportLoadResponse
-	3,  // 15: tidegate.v1.UpstreamService.ListUpstreams:output_type -> tidegate.v1.ListUpstreamsResponse
-	14, // [14:16] is the sub-list for method output_type
-	12, // [12:14] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	12, // 4: tidegate.v1.UpstreamStatus.request:type_name -> tidegate.v1.ProviderProgress
+	5,  // 5: tidegate.v1.UpstreamStatus.sessions:type_name -> tidegate.v1.UpstreamSession
+	6,  // 6: tidegate.v1.UpstreamStatus.asked:type_name -> tidegate.v1.UpstreamRoute
+	7,  // 7: tidegate.v1.UpstreamStatus.flowspec:type_name -> tidegate.v1.ProviderPeer
+	13, // 8: tidegate.v1.UpstreamStatus.incident:type_name -> tidegate.v1.Incident
+	11, // 9: tidegate.v1.UpstreamRoute.until:type_name -> google.protobuf.Timestamp
+	5,  // 10: tidegate.v1.ProviderPeer.session:type_name -> tidegate.v1.UpstreamSession
+	8,  // 11: tidegate.v1.ProviderPeer.rules:type_name -> tidegate.v1.ProviderRule
+	11, // 12: tidegate.v1.ProviderRule.until:type_name -> google.protobuf.Timestamp
+	0,  // 13: tidegate.v1.UpstreamService.ReportLoad:input_type -> tidegate.v1.ReportLoadRequest
+	2,  // 14: tidegate.v1.UpstreamService.ListUpstreams:input_type -> tidegate.v1.ListUpstreamsRequest
+	1,  // 15: tidegate.v1.UpstreamService.ReportLoad:output_type -> tidegate.v1.ReportLoadResponse
+	3,  // 16: tidegate.v1.UpstreamService.ListUpstreams:output_type -> tidegate.v1.ListUpstreamsResponse
+	15, // [15:17] is the sub-list for method output_type
+	13, // [13:15] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_tidegate_v1_upstream_proto_init() }
@@ -843,6 +855,7 @@ func file_tidegate_v1_upstream_proto_init() {
 		return
 	}
 	file_tidegate_v1_mitigation_proto_init()
+	file_tidegate_v1_provider_request_proto_init()
 	file_tidegate_v1_traffic_proto_init()
 	file_tidegate_v1_upstream_proto_msgTypes[4].OneofWrappers = []any{}
 	type x struct{}

@@ -51,6 +51,7 @@ documents:
   classes: []
   flowspec: []
   diverts: []
+  request_to: []
 - kind: Policy
   name: reflected
   priority: 20

@@ -119,6 +119,7 @@ type Change struct {
 	//	*Change_PutQualificationRun
 	//	*Change_PutDetectionMode
 	//	*Change_PutLegacyConfidence
+	//	*Change_PutProviderRequest
 	Change        isChange_Change `protobuf_oneof:"change"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -458,6 +459,15 @@ func (x *Change) GetPutLegacyConfidence() []byte {
 	return nil
 }
 
+func (x *Change) GetPutProviderRequest() []byte {
+	if x != nil {
+		if x, ok := x.Change.(*Change_PutProviderRequest); ok {
+			return x.PutProviderRequest
+		}
+	}
+	return nil
+}
+
 type isChange_Change interface {
 	isChange_Change()
 }
@@ -598,6 +608,11 @@ type Change_PutLegacyConfidence struct {
 	PutLegacyConfidence []byte `protobuf:"bytes,361,opt,name=put_legacy_confidence,json=putLegacyConfidence,proto3,oneof"`
 }
 
+type Change_PutProviderRequest struct {
+	// This field uses the same encoding, and requires cluster level 9.
+	PutProviderRequest []byte `protobuf:"bytes,370,opt,name=put_provider_request,json=putProviderRequest,proto3,oneof"`
+}
+
 func (*Change_PutDocument) isChange_Change() {}
 
 func (*Change_DeleteDocument) isChange_Change() {}
@@ -663,6 +678,8 @@ func (*Change_PutQualificationRun) isChange_Change() {}
 func (*Change_PutDetectionMode) isChange_Change() {}
 
 func (*Change_PutLegacyConfidence) isChange_Change() {}
+
+func (*Change_PutProviderRequest) isChange_Change() {}
 
 // PutDocument adds or replaces a document.
 type PutDocument struct {
@@ -2326,7 +2343,7 @@ var File_tidegate_raft_v1_change_proto protoreflect.FileDescriptor
 
 const file_tidegate_raft_v1_change_proto_rawDesc = "" +
 	"\n" +
-	"\x1dtidegate/raft/v1/change.proto\x12\x10tidegate.raft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1ftidegate/raft/v1/document.proto\x1a!tidegate/raft/v1/mitigation.proto\"\xc0\x10\n" +
+	"\x1dtidegate/raft/v1/change.proto\x12\x10tidegate.raft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1ftidegate/raft/v1/document.proto\x1a!tidegate/raft/v1/mitigation.proto\"\xf5\x10\n" +
 	"\x06Change\x12B\n" +
 	"\fput_document\x18\x01 \x01(\v2\x1d.tidegate.raft.v1.PutDocumentH\x00R\vputDocument\x12K\n" +
 	"\x0fdelete_document\x18\x02 \x01(\v2 .tidegate.raft.v1.DeleteDocumentH\x00R\x0edeleteDocument\x12H\n" +
@@ -2371,7 +2388,8 @@ const file_tidegate_raft_v1_change_proto_rawDesc = "" +
 	"\x11put_qualification\x18\xac\x02 \x01(\fH\x00R\x10putQualification\x125\n" +
 	"\x15put_qualification_run\x18\xad\x02 \x01(\fH\x00R\x13putQualificationRun\x12/\n" +
 	"\x12put_detection_mode\x18\xe8\x02 \x01(\fH\x00R\x10putDetectionMode\x125\n" +
-	"\x15put_legacy_confidence\x18\xe9\x02 \x01(\fH\x00R\x13putLegacyConfidenceB\b\n" +
+	"\x15put_legacy_confidence\x18\xe9\x02 \x01(\fH\x00R\x13putLegacyConfidence\x123\n" +
+	"\x14put_provider_request\x18\xf2\x02 \x01(\fH\x00R\x12putProviderRequestB\b\n" +
 	"\x06change\"E\n" +
 	"\vPutDocument\x126\n" +
 	"\bdocument\x18\x01 \x01(\v2\x1a.tidegate.raft.v1.DocumentR\bdocument\"X\n" +
@@ -2653,6 +2671,7 @@ func file_tidegate_raft_v1_change_proto_init() {
 		(*Change_PutQualificationRun)(nil),
 		(*Change_PutDetectionMode)(nil),
 		(*Change_PutLegacyConfidence)(nil),
+		(*Change_PutProviderRequest)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
