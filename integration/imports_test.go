@@ -56,8 +56,11 @@ var layers = []layer{
 	{path: "bgp/config/render", may: []string{"bgp/flowspec"}, pure: true},
 	// Access lists that protect link addresses on edge routers.
 	{path: "bgp/config/acl", may: []string{"bgp/flowspec"}, pure: true},
-	// The router's side of the configuration of its sessions with the nodes.
-	{path: "bgp/config/setup", may: []string{"bgp/flowspec", "bgp/wanted", "bgp/community"}, pure: true},
+	// The router's side of the configuration of its sessions with the nodes, from embedded templates.
+	{
+		path: "bgp/config/setup", may: []string{"bgp/flowspec", "bgp/wanted", "bgp/community"},
+		pure: true, libraries: []string{"embed", "reflect", "text/template"},
+	},
 	// The policy packages, from the lowest layer to the highest.
 	{path: "policy/ident", pure: true},
 	{path: "policy/reason", pure: true},

@@ -4,8 +4,9 @@
 // router that faces upstream providers, it also covers the policies that export blackhole routes to
 // them.
 //
-// Print renders a Config in one vendor Format. "tidegate router setup" calls it with a Router
-// document and the cluster's nodes, and the integration tests call it for their own routers.
+// Print renders a Config in one vendor Format, from the format's file in the directory templates.
+// "tidegate router setup" calls it with a Router document and the cluster's nodes, and the
+// integration tests call it for their own routers.
 // Package profile describes how routers handle rules, and package render prints the rules
 // themselves as configuration.
 //
@@ -16,6 +17,7 @@ package setup
 
 import (
 	"net/netip"
+	"slices"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
@@ -110,53 +112,27 @@ func Print(f Format, c Config) (text string, open []string) {
 	if c.CarriesDiversions() && f != BIRD {
 		return "", nil
 	}
-	p := &configWriter{Config: c, name: "tidegate-" + c.Router.Name, commentPrefix: "#", written: make(map[string]bool)}
-	var write func()
-	switch f {
-	case Junos:
-		write = p.writeJunos
-	case IOSXR:
-		write = p.writeIOSXR
-		p.commentPrefix = "!"
-	case EOS:
-		write = p.writeEOS
-		p.commentPrefix = "!"
-	case SROS:
-		write = p.writeSROS
-	case FRR:
-		write = p.writeFRR
-		p.commentPrefix = "!"
-	case BIRD:
-		write = p.writeBIRD
-	case GoBGP:
-		write = p.writeGoBGP
-	default:
+	if !slices.Contains(Formats(), f) {
 		return "", nil
 	}
-	p.addComment("tidegate: configuration of router %s for its BGP sessions with the tidegate nodes.", c.Router.Name)
-	if p.exportsToUpstreams() {
-		p.addComment("The router advertises blackhole host routes to %s, and discards traffic to those addresses.", p.upstreamNames())
+	w := &writer{commentPrefix: "#", seen: make(map[string]bool)}
+	v := &view{Config: c, Format: f, name: "tidegate-" + c.Router.Name, w: w}
+	switch f {
+	case IOSXR, EOS, FRR:
+		w.commentPrefix = "!"
+	case BIRD:
+		v.name = birdName(v.name)
+	default:
 	}
-	if c.Provider {
-		p.addProviderNotes(f)
+	if err := v.parseTemplates().ExecuteTemplate(w, "main", v); err != nil {
+		panic(err) // The templates are part of the program, and accept any Config.
 	}
-	write()
-	if p.exportsToUpstreams() {
-		p.addUpstreamTodos()
-	}
-	if len(p.todos) > 0 {
-		p.addComment("")
-		p.addComment("TO DO BY HAND:")
-		for _, o := range p.todos {
-			p.addComment("- %s", o)
-		}
-	}
-	p.flushComments("")
+	text = w.finish()
 	if f == SROS {
-		for i := range p.todos {
-			p.todos[i] = shortenNames(p.todos[i])
+		for i := range w.todos {
+			w.todos[i] = shortenNames(w.todos[i])
 		}
-		return shortenNames(p.b.String()), p.todos
+		text = shortenNames(text)
 	}
-	return p.b.String(), p.todos
+	return text, w.todos
 }

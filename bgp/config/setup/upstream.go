@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/tidegate/tidegate/bgp/community"
@@ -44,132 +43,107 @@ type Service struct {
 	Class bool
 }
 
-// blackholeLocalPref is the local preference of the blackhole routes for upstreams. It is higher
-// than the values that operators give to other blackhole routes.
-const blackholeLocalPref = 100_000
-
-const (
-	whyAddressSpace = "Accept only host routes inside official prefixes and outside protected blocks and links. " +
-		"Generate this configuration again when those change."
-	whyTags = "The tidegate nodes select upstreams with tags, which are your own communities. " +
-		"Tags are never advertised outside your network."
-	whyImportPolicy = "Remove NO_EXPORT so that the route can be sent to the provider. " +
-		"On a router without this policy, NO_EXPORT prevents leaks. " +
-		"The local preference is higher than that of other blackhole routes, because only the best route is advertised."
-	whyDiscard = "Discard route for the blackhole next hop. " +
-		"Without it, the next hop is unresolved or follows a default route, and traffic is forwarded instead of discarded."
-	whyProviderExport = "Export to the provider only the blackhole routes that are tagged for it, " +
-		"with the provider's own communities and MED 0."
-	whyLocalPrefMatch = "Match the local preference too, so that a customer's route with a tag cannot reach the provider as a blackhole."
-	whyReject         = "Do not advertise these blackhole routes to any other neighbour."
-	whyClasses        = "For a packet class, the provider discards only that class and this router discards nothing, " +
-		"so the route must not be installed in its forwarding table."
-	whyShutdown = "The session starts shut down, " +
-		"because blackhole routes would leak to every neighbour that has no export policy for them yet. " +
-		"Enable it as described in the list at the end. Generate later versions with --again, or this line withdraws all blackhole routes."
-	whyInterval = "By default the router delays updates to an eBGP neighbour by up to 30 seconds, " +
-		"which is too slow when a circuit is saturated."
-)
-
-// Advice, shared by several formats, on what to do before adding an entry to a neighbour's export
-// policy.
-const (
-	sharedPolicyAdvice  = "if a provider shares one with other neighbours, first give it its own copy"
-	neighbourListAdvice = "A neighbour's policy list overrides that of its group, so repeat the group's policies in it"
-)
-
-// exportsToUpstreams reports whether the session carries blackhole routes that the router exports
-// to providers.
-func (p *configWriter) exportsToUpstreams() bool {
-	return p.Router.Carries == wanted.Upstream && !p.CarriesDiversions()
+// CarriesDiversions reports whether the router passes the session's routes to a scrubbing centre.
+func (c *Config) CarriesDiversions() bool {
+	return slices.ContainsFunc(c.Upstreams, func(u Upstream) bool { return len(u.Diverts) > 0 })
 }
 
-// writeInitialShutdown writes the given line, which shuts down the sessions of a router that exports
-// blackhole routes to providers. It omits the line if Config.Again is set. The argument enable
-// tells the operator how to bring the sessions up.
-//
-// The sessions must start shut down because the router may apply the configuration line by line.
-// Routes from the nodes lose NO_EXPORT on import, so they could leak before the export policies are
-// in place.
-func (p *configWriter) writeInitialShutdown(line, enable string) {
-	if !p.exportsToUpstreams() {
-		return
-	}
-	p.enableCommand = enable
-	if !p.Again {
-		p.addCommentOnce(whyShutdown)
-		p.writeLine("%s", line)
-	}
-}
+// Exports reports whether the session carries blackhole routes that the router exports to
+// providers.
+func (v *view) Exports() bool { return v.Router.Carries == wanted.Upstream && !v.CarriesDiversions() }
 
-// services returns services of all upstream providers: those that discard only one class of packets
-// if the argument is true, and otherwise those that discard all packets.
-func (p *configWriter) services(class bool) []Service {
-	var out []Service
-	for _, u := range p.Upstreams {
+// StartsShutDown reports whether the configuration shuts the sessions down. The router may apply it
+// line by line, and routes from the nodes lose NO_EXPORT on import, so they could leak before the
+// export policies are in place.
+func (v *view) StartsShutDown() bool { return v.Exports() && !v.Again }
+
+// LocalPref returns the local preference of the blackhole routes for providers. It is higher than
+// the values that operators give to other blackhole routes.
+func (*view) LocalPref() int { return 100_000 }
+
+// DiscardTags returns the tags of the services that discard all packets.
+func (v *view) DiscardTags() communityList { return v.tagsOf(false) }
+
+// ClassTags returns the tags of the services that discard only one class of packets.
+func (v *view) ClassTags() communityList { return v.tagsOf(true) }
+
+// Tags returns the tags of all services.
+func (v *view) Tags() communityList { return append(v.DiscardTags(), v.ClassTags()...) }
+
+func (v *view) tagsOf(class bool) (tags communityList) {
+	for _, u := range v.Upstreams {
 		for _, s := range u.Services {
 			if s.Class == class {
-				out = append(out, s)
+				tags = append(tags, s.Tag)
 			}
 		}
 	}
-	return out
+	return tags
 }
 
-// allServices returns the services that discard all packets, followed by those for classes of
-// packets.
-func (p *configWriter) allServices() []Service { return append(p.services(false), p.services(true)...) }
+// A provider is an Upstream with methods for the templates.
+type provider struct{ Upstream }
 
-// nameSuffix returns the suffix for the names of the service's configuration objects. The suffix is
-// based on the tag, which is unique. The service's name could cause collisions: class "b" of a
-// provider "transit" and a provider "transit-b" would get the same object names.
-func (s Service) nameSuffix() string { return "-" + strings.ReplaceAll(s.Tag.String(), ":", "-") }
-
-// tagsWithCommunityForm returns the tags (communities) of the services that have the given community form,
-// standard or large.
-func tagsWithCommunityForm(services []Service, form community.Form) []community.Community {
-	var out []community.Community
-	for _, s := range services {
-		if s.Tag.Form == form {
-			out = append(out, s.Tag)
-		}
+// Providers returns the upstreams.
+func (v *view) Providers() (all []provider) {
+	for _, u := range v.Upstreams {
+		all = append(all, provider{u})
 	}
-	return out
+	return all
 }
 
-// tagCommunityForms returns the community forms that a tag can have. Routers keep a separate list for each
-// form.
-func tagCommunityForms() []community.Form {
-	return []community.Form{community.Standard, community.Large}
+// ProviderNames returns the providers' names for use in a sentence.
+func (v *view) ProviderNames() string {
+	var names []string
+	for _, u := range v.Upstreams {
+		names = append(names, u.Name)
+	}
+	return strings.Join(names, " and ")
 }
 
-// filterByCommunityForm returns those of the communities that have the given form, such as standard or
-// large.
-func filterByCommunityForm(all []community.Community, form community.Form) []community.Community {
-	return slices.DeleteFunc(slices.Clone(all), func(c community.Community) bool { return c.Form != form })
+// ProviderAddresses returns the provider's session addresses, or a placeholder if none is known.
+func (v *view) ProviderAddresses(p provider) []string {
+	if len(p.Neighbours) > 0 {
+		return texts(p.Neighbours)
+	}
+	return []string{v.placeholder("neighbour-"+p.Name, "the address of %s (AS %d) in its BGP session with the router; "+
+		"set neighbour in the Upstream document to fill it in", p.Name, p.ASN)}
 }
+
+// Sessions returns the provider's session addresses for use in a sentence, or its AS number if they
+// are unknown.
+func (p provider) Sessions() string {
+	if len(p.Neighbours) == 0 {
+		return fmt.Sprintf("AS %d", p.ASN)
+	}
+	return join(" and ", p.Neighbours)
+}
+
+// Tags returns the tags of the provider's services.
+func (p provider) Tags() communityList { return newExportRule(p.Services...).Tags }
 
 // An exportRule specifies the communities that a provider receives for a route that carries all of
 // the rule's tags.
-type exportRule struct {
-	name              string // name of its configuration objects
-	services          []Service
-	tags, communities []community.Community
-}
+type exportRule struct{ Tags, Communities communityList }
 
-// exportRules returns the export rules for provider u. A route is exported by the first rule whose
-// tags it carries. The rules for services that discard all packets come first, followed by a rule
-// for every combination of packet classes, largest first. The number of combinations doubles with
-// each class, so inventory.Upstream allows only a few classes.
-func (p *configWriter) exportRules(u Upstream) []exportRule {
+// ID returns the rule's part of the names of configuration objects. It is based on the tags, which
+// are unique. The services' names could cause collisions: class "b" of a provider "transit" and a
+// provider "transit-b" would get the same object names.
+func (r exportRule) ID() string { return strings.ReplaceAll(join("-", r.Tags), ":", "-") }
+
+// Rules returns the provider's export rules. A route is exported by the first rule whose tags it
+// carries. The rules for services that discard all packets come first, followed by a rule for every
+// combination of packet classes, largest first. The number of combinations doubles with each class,
+// so inventory.Upstream allows only a few classes.
+func (p provider) Rules() []exportRule {
 	var out []exportRule
 	var classes []Service
-	for _, s := range u.Services {
+	for _, s := range p.Services {
 		if s.Class {
 			classes = append(classes, s)
 			continue
 		}
-		out = append(out, p.newExportRule(s))
+		out = append(out, newExportRule(s))
 	}
 	for size := len(classes); size > 0; size-- {
 		for set := range 1 << len(classes) {
@@ -180,123 +154,62 @@ func (p *configWriter) exportRules(u Upstream) []exportRule {
 				}
 			}
 			if len(some) == size {
-				out = append(out, p.newExportRule(some...))
+				out = append(out, newExportRule(some...))
 			}
 		}
 	}
 	return out
 }
 
-func (p *configWriter) newExportRule(services ...Service) exportRule {
-	c := exportRule{name: p.name, services: services}
+func newExportRule(services ...Service) exportRule {
+	var r exportRule
 	for _, s := range services {
-		c.name += s.nameSuffix()
-		c.tags = append(c.tags, s.Tag)
-		for _, m := range s.Communities {
-			if !slices.Contains(c.communities, m) {
-				c.communities = append(c.communities, m)
+		r.Tags = append(r.Tags, s.Tag)
+		for _, c := range s.Communities {
+			if !slices.Contains(r.Communities, c) {
+				r.Communities = append(r.Communities, c)
 			}
 		}
 	}
-	return c
+	return r
 }
 
-// visitPrefixes calls deny for each protected prefix of family f, and then permit for each official
-// prefix of that family.
-func (p *configWriter) visitPrefixes(f flowspec.Family, deny, permit func(netip.Prefix)) {
-	for _, list := range []struct {
-		prefixes []netip.Prefix
-		call     func(netip.Prefix)
-	}{{p.Protected, deny}, {p.Official, permit}} {
-		for _, x := range list.prefixes {
-			if x.Addr().Is4() == (f == flowspec.IPv4) {
-				list.call(x)
-			}
-		}
-	}
+// A communityList prints with spaces between its communities.
+type communityList []community.Community
+
+func (l communityList) String() string { return join(" ", l) }
+
+func (l communityList) ofForm(form community.Form) communityList {
+	return slices.DeleteFunc(slices.Clone(l), func(c community.Community) bool { return c.Form != form })
 }
 
-// hasOfficialPrefix reports whether there is an official prefix of family f. If there is none,
-// policies must not refer to that family's prefix list, which may not exist.
-func (p *configWriter) hasOfficialPrefix(f flowspec.Family) bool {
-	return slices.ContainsFunc(p.Official, func(x netip.Prefix) bool { return x.Addr().Is4() == (f == flowspec.IPv4) })
+// Standard returns the standard communities.
+func (l communityList) Standard() communityList { return l.ofForm(community.Standard) }
+
+// Large returns the large communities.
+func (l communityList) Large() communityList { return l.ofForm(community.Large) }
+
+// Targets returns the route targets, without their type.
+func (l communityList) Targets() []string {
+	return strings.Fields(strings.ReplaceAll(l.ofForm(community.Target).String(), "rt:", ""))
 }
 
-// addressBits returns the length of an address of family f in bits.
-func addressBits(f flowspec.Family) int {
-	if f == flowspec.IPv4 {
-		return 32
-	}
-	return 128
+// Origins returns the route origins, without their type.
+func (l communityList) Origins() []string {
+	return strings.Fields(strings.ReplaceAll(l.ofForm(community.Origin).String(), "ro:", ""))
 }
 
-// describeNeighbours returns the provider's session addresses for use in a sentence, or its AS
-// number if they are unknown.
-func (u Upstream) describeNeighbours() string {
-	if len(u.Neighbours) == 0 {
-		return fmt.Sprintf("AS %d", u.ASN)
-	}
-	var out []string
-	for _, a := range u.Neighbours {
-		out = append(out, a.String())
-	}
-	return strings.Join(out, " and ")
+// A tagKind holds the standard or the large communities among some tags. Routers keep a separate
+// list for each kind.
+type tagKind struct {
+	Index   int // 0 for standard and 1 for large communities
+	Form    community.Form
+	Keyword string
+	List    communityList
 }
 
-// upstreamNeighbours returns the provider's session addresses, or a placeholder if none is known.
-func (p *configWriter) upstreamNeighbours(u Upstream) []string {
-	if len(u.Neighbours) == 0 {
-		return []string{p.placeholder("neighbour-"+u.Name, fmt.Sprintf("the address of %s (AS %d) in its BGP session with the router; "+
-			"set neighbour in the Upstream document to fill it in", u.Name, u.ASN))}
-	}
-	var out []string
-	for _, a := range u.Neighbours {
-		out = append(out, a.String())
-	}
-	return out
-}
-
-// addUpstreamTodos adds the to-do items that apply to every format: asking providers about prefix
-// limits, removing tags from received routes, and enabling the sessions.
-func (p *configWriter) addUpstreamTodos() {
-	var limits []string
-	for _, u := range p.Upstreams {
-		limit := "as many as you may need"
-		if u.MaxRoutes > 0 {
-			limit = strconv.Itoa(u.MaxRoutes)
-		}
-		limits = append(limits, fmt.Sprintf("%s (%s): %s", u.Name, u.describeNeighbours(), limit))
-	}
-	p.addTodo("prefix limits: each blackhole route counts as a prefix, and most providers close the session above their limit. "+
-		"Ask each provider to allow this many blackhole routes: %s", strings.Join(limits, ", "))
-	p.addTodo("tags: remove %s from routes that you receive from customers, peers and providers, "+
-		"because routes with these tags are not advertised to your neighbours", joinWithSpaces(tagsOf(p.allServices())))
-	switch {
-	case p.enableCommand == "":
-	case p.Again:
-		p.addTodo("session: enable it, if it is still shut down: %s", p.enableCommand)
-	default:
-		p.addTodo("session: it is shut down. When every export policy is in place, enable it: %s", p.enableCommand)
-	}
-}
-
-// addTestTodo adds a to-do item that asks the operator to check, with the given router command,
-// which routes the providers receive. It is for formats that have not been tested on a router.
-func (p *configWriter) addTestTodo(command string) {
-	p.addTodo("test: before an attack, have %s blackhole one of your unused addresses, "+
-		"and check with %q that it receives one route, with only its own communities", p.upstreamNames(), command)
-}
-
-const staticRouteTodo = "static host routes inside official prefixes: " +
-	"give them an administrative distance above 200 (that of iBGP), or the router keeps forwarding to a blackholed address"
-
-const aggregateTodo = "aggregates: summary-only suppresses host routes, so the providers would receive no blackhole routes; " +
-	"exempt routes that carry the tags"
-
-func (p *configWriter) upstreamNames() string {
-	var out []string
-	for _, u := range p.Upstreams {
-		out = append(out, u.Name)
-	}
-	return strings.Join(out, " and ")
+// Kinds returns the kinds that occur among the tags in l.
+func (l communityList) Kinds() []tagKind {
+	kinds := []tagKind{{0, community.Standard, "community", l.Standard()}, {1, community.Large, "large-community", l.Large()}}
+	return slices.DeleteFunc(kinds, func(k tagKind) bool { return len(k.List) == 0 })
 }

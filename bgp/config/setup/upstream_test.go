@@ -207,19 +207,19 @@ func TestUpstreamManualStepsKeepExistingPolicy(t *testing.T) {
 		{EOS, "<EXPORT-TO-TRANSIT-B>", "up to 3 are overwritten"},
 		{EOS, "<EXPORT-TO-OTHERS>", "up to 2 are overwritten"},
 		{EOS, "route-maps", permit},
-		{EOS, "route-maps", sharedPolicyAdvice},
+		{EOS, "route-maps", "first give it its own copy"},
 		{FRR, "<EXPORT-TO-TRANSIT-A>", "up to 2 are overwritten"},
 		{FRR, "route-maps", permit},
-		{FRR, "route-maps", sharedPolicyAdvice},
+		{FRR, "route-maps", "first give it its own copy"},
 		{IOSXR, "route-policies", `ends with "pass"`},
-		{IOSXR, "route-policies", sharedPolicyAdvice},
+		{IOSXR, "route-policies", "first give it its own copy"},
 		{IOSXR, "classes", "each time you load this configuration"},
 		{IOSXR, "session", `"no shutdown" in "neighbor-group tidegate-edge1-upstream", and commit`},
 		{BIRD, "export filters", `ends with "accept;"`},
-		{BIRD, "export filters", sharedPolicyAdvice},
+		{BIRD, "export filters", "first give it its own copy"},
 		{BIRD, "classes", "each time you load this configuration, uncomment the line for packet classes in tidegate_edge1_upstream_in4 and in tidegate_edge1_upstream_in6"},
-		{Junos, "export", neighbourListAdvice},
-		{SROS, "export policies", "MD-CLI appends new policies at the end. " + neighbourListAdvice},
+		{Junos, "export", "repeat the group's policies in it"},
+		{SROS, "export policies", "MD-CLI appends new policies at the end. A neighbour's policy list overrides that of its group, so repeat the group's policies in it"},
 		{SROS, "session", "`/configure router \"Base\" bgp group \"tidegate-edge1-upstream\" admin-state enable`, and commit"},
 		{SROS, "send-communities", "must not be false"},
 		{GoBGP, "tags", "remove 65001:9001 65001:1:9004 65001:9002 65001:9003"},
@@ -353,24 +353,23 @@ func TestRouteMapEntriesKeepTheirMatchTypes(t *testing.T) {
 // also checks that the rules of a class and of a similarly named provider have different names.
 func TestExportRules(t *testing.T) {
 	c := twoUpstreamsConfig(t)
-	p := &configWriter{Config: c, name: "n"}
 	var got []string
-	for _, x := range p.exportRules(c.Upstreams[0]) {
-		got = append(got, x.name+": "+joinWithSpaces(x.tags)+" => "+joinWithSpaces(x.communities))
+	for _, x := range (provider{c.Upstreams[0]}).Rules() {
+		got = append(got, fmt.Sprintf("%s: %s => %s", x.ID(), x.Tags, x.Communities))
 	}
 	want := []string{
-		"n-65001-9001: 65001:9001 => 64510:666 64510:1:666 rt:64510:666",
-		"n-65001-9002-65001-9003: 65001:9002 65001:9003 => 64510:123 64510:53",
-		"n-65001-9002: 65001:9002 => 64510:123",
-		"n-65001-9003: 65001:9003 => 64510:53",
+		"65001-9001: 65001:9001 => 64510:666 64510:1:666 rt:64510:666",
+		"65001-9002-65001-9003: 65001:9002 65001:9003 => 64510:123 64510:53",
+		"65001-9002: 65001:9002 => 64510:123",
+		"65001-9003: 65001:9003 => 64510:53",
 	}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Errorf("export rules, as name: tags => communities (-want +got):\n%s", d)
 	}
-	class := p.exportRules(Upstream{Name: "transit", Services: []Service{{Name: "transit/b", Tag: communities(t, "65001:1")[0], Class: true}}})
-	whole := p.exportRules(Upstream{Name: "transit-b", Services: []Service{{Name: "transit-b", Tag: communities(t, "65001:2")[0]}}})
-	if class[0].name == whole[0].name {
-		t.Errorf("the rules for class transit/b and upstream transit-b are both named %s, want distinct names", class[0].name)
+	class := provider{Upstream{Name: "transit", Services: []Service{{Name: "transit/b", Tag: communities(t, "65001:1")[0], Class: true}}}}.Rules()
+	whole := provider{Upstream{Name: "transit-b", Services: []Service{{Name: "transit-b", Tag: communities(t, "65001:2")[0]}}}}.Rules()
+	if class[0].ID() == whole[0].ID() {
+		t.Errorf("the rules for class transit/b and upstream transit-b are both named %s, want distinct names", class[0].ID())
 	}
 }
 
@@ -387,8 +386,8 @@ func TestEachClassCombinationHasItsOwnExportRule(t *testing.T) {
 		u.Services = append(u.Services, s)
 	}
 	seen := map[string]bool{}
-	for _, x := range (&configWriter{Config: c, name: "n"}).exportRules(*u) {
-		seen[joinWithSpaces(x.tags)] = true
+	for _, x := range (provider{*u}).Rules() {
+		seen[x.Tags.String()] = true
 	}
 	if len(seen) != 1+31 {
 		t.Errorf("got %d export rules, want 32 (1 for all packets and 31 for classes)", len(seen))
