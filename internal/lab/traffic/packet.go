@@ -4,6 +4,9 @@ import (
 	"encoding/binary"
 	"net/netip"
 
+	"github.com/gopacket/gopacket"
+	"github.com/gopacket/gopacket/layers"
+
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
@@ -52,6 +55,7 @@ const (
 	ipv6Header     = 40
 	fragmentHeader = 8
 	udpHeader      = 8
+	icmpHeader     = 8
 	tcpHeader      = 20
 	greHeader      = 4
 )
@@ -106,53 +110,52 @@ func (d *datagram) appendPackets(out [][]byte) [][]byte {
 	return out
 }
 
-// encodePacket returns an IP packet (RFC 791, RFC 8200) that carries a part of the datagram's
-// payload. The argument at is the offset of that part in the payload, and the argument more sets
-// the more-fragments flag.
-func (d *datagram) encodePacket(part []byte, at int, more bool) []byte {
-	be := binary.BigEndian
+// ipHeader is the IPv4 or IPv6 layer of a packet.
+type ipHeader interface {
+	gopacket.NetworkLayer
+	gopacket.SerializableLayer
+}
+
+// header returns the datagram's IP header, without fragmentation.
+func (d *datagram) header() ipHeader {
 	const life = 64
+	protocol := layers.IPProtocol(d.protocol)
 	if d.dst.Is4() {
-		p := make([]byte, ipv4Header, ipv4Header+len(part))
-		p[0] = 0x45 // version and header length
-		p[8] = life
-		p[9] = d.protocol
-		be.PutUint16(p[2:], uint16(ipv4Header+len(part)))
-		be.PutUint16(p[4:], uint16(d.id))
-		offset := uint16(at / 8)
-		if more {
-			offset |= 0x2000
-		}
-		be.PutUint16(p[6:], offset)
-		copy(p[12:], d.src.AsSlice())
-		copy(p[16:], d.dst.AsSlice())
-		be.PutUint16(p[10:], checksum(p, 0))
-		return append(p, part...)
+		return &layers.IPv4{Version: 4, Id: uint16(d.id), TTL: life, Protocol: protocol, SrcIP: d.src.AsSlice(), DstIP: d.dst.AsSlice()}
 	}
-	p := make([]byte, ipv6Header, ipv6Header+fragmentHeader+len(part))
-	p[0] = 0x60 // version
-	p[6] = d.protocol
-	p[7] = life
-	copy(p[8:], d.src.AsSlice())
-	copy(p[24:], d.dst.AsSlice())
-	if at > 0 || more { // RFC 8200 section 4.5
-		const fragment = 44
-		p[6] = fragment
-		offset := uint16(at)
+	return &layers.IPv6{Version: 6, HopLimit: life, NextHeader: protocol, SrcIP: d.src.AsSlice(), DstIP: d.dst.AsSlice()}
+}
+
+// serialize returns the headers, with their lengths and checksums, followed by data.
+func serialize(data []byte, headers ...gopacket.SerializableLayer) []byte {
+	b := gopacket.NewSerializeBufferExpectedSize(len(data)+ipv6Header+fragmentHeader, 0)
+	// It fails only for invalid addresses or lengths, which Spec.Check rules out.
+	_ = gopacket.SerializeLayers(b, gopacket.SerializeOptions{FixLengths: true, ComputeChecksums: true}, append(headers, gopacket.Payload(data))...)
+	return b.Bytes()
+}
+
+// encodePacket returns an IP packet that carries a part of the datagram's payload. The argument at
+// is the offset of that part in the payload, and the argument more sets the more-fragments flag.
+func (d *datagram) encodePacket(part []byte, at int, more bool) []byte {
+	header := d.header()
+	switch ip := header.(type) {
+	case *layers.IPv4:
+		ip.FragOffset = uint16(at / 8)
 		if more {
-			offset |= 1
+			ip.Flags = layers.IPv4MoreFragments
 		}
-		p = be.AppendUint16(append(p, d.protocol, 0), offset)
-		p = be.AppendUint32(p, d.id)
+	case *layers.IPv6:
+		if at > 0 || more {
+			fragment := &layers.IPv6Fragment{NextHeader: ip.NextHeader, FragmentOffset: uint16(at / 8), MoreFragments: more, Identification: d.id}
+			ip.NextHeader = layers.IPProtocolIPv6Fragment
+			return serialize(part, ip, fragment)
+		}
 	}
-	p = append(p, part...)
-	be.PutUint16(p[4:], uint16(len(p)-ipv6Header))
-	return p
+	return serialize(part, header)
 }
 
 // encodePayload returns the datagram's transport header and data, with a mark for each fragment.
 func (d *datagram) encodePayload() []byte {
-	be := binary.BigEndian
 	piece := d.fragmentPayloadSize()
 	length := d.size - d.headerLength()
 	if rest := length % piece; rest > 0 && rest < markLength {
@@ -163,41 +166,35 @@ func (d *datagram) encodePayload() []byte {
 		d.writeMark(b[at:])
 	}
 	d.writeMark(b[markOffset(d.protocol, false):])
+	// SetNetworkLayerForChecksum accepts both versions of IP, so it does not fail.
 	switch d.protocol {
 	case protoUDP:
-		be.PutUint16(b, d.srcPort)
-		be.PutUint16(b[2:], d.dstPort)
-		be.PutUint16(b[4:], uint16(length))
-		sum := checksum(b, d.pseudoHeaderSum(length))
-		if sum == 0 {
-			sum = 0xffff // zero means no checksum (RFC 768)
-		}
-		be.PutUint16(b[6:], sum)
+		udp := &layers.UDP{SrcPort: layers.UDPPort(d.srcPort), DstPort: layers.UDPPort(d.dstPort)}
+		_ = udp.SetNetworkLayerForChecksum(d.header())
+		return serialize(b[udpHeader:], udp)
 	case protoTCP:
-		be.PutUint16(b, d.srcPort)
-		be.PutUint16(b[2:], d.dstPort)
-		b[12], b[13] = tcpHeader/4<<4, d.flags
-		be.PutUint16(b[14:], 0xffff) // window
-		be.PutUint16(b[16:], checksum(b, d.pseudoHeaderSum(length)))
-	case protoICMP, protoICMPv6:
-		b[0] = 8 // echo request
-		sum := uint32(0)
-		if d.protocol == protoICMPv6 {
-			b[0], sum = 128, d.pseudoHeaderSum(length)
+		flag := func(bit int) bool { return d.flags>>bit&1 != 0 }
+		tcp := &layers.TCP{
+			SrcPort: layers.TCPPort(d.srcPort), DstPort: layers.TCPPort(d.dstPort), Seq: markMagic, Ack: d.mark, Window: 0xffff,
+			FIN: flag(0), SYN: flag(1), RST: flag(2), PSH: flag(3), ACK: flag(4), URG: flag(5), ECE: flag(6), CWR: flag(7),
 		}
-		be.PutUint16(b[4:], d.srcPort) // identifier
-		be.PutUint16(b[6:], d.dstPort) // sequence number
-		be.PutUint16(b[2:], checksum(b, sum))
+		_ = tcp.SetNetworkLayerForChecksum(d.header())
+		return serialize(b[tcpHeader:], tcp)
+	case protoICMP:
+		return serialize(b[icmpHeader:], &layers.ICMPv4{TypeCode: layers.ICMPv4TypeEchoRequest << 8, Id: d.srcPort, Seq: d.dstPort})
+	case protoICMPv6:
+		icmp := &layers.ICMPv6{TypeCode: layers.ICMPv6TypeEchoRequest << 8}
+		_ = icmp.SetNetworkLayerForChecksum(d.header())
+		return serialize(b[icmpHeader:], icmp, &layers.ICMPv6Echo{Identifier: d.srcPort, SeqNumber: d.dstPort})
 	case protoGRE:
-		be.PutUint16(b[2:], 0x0800) // RFC 2784: an IPv4 packet inside
 		inner := datagram{
 			src: netip.AddrFrom4([4]byte{198, 18, 0, 1}), dst: netip.AddrFrom4([4]byte{198, 18, 0, 2}), protocol: protoUDP,
 			srcPort: d.srcPort, dstPort: d.dstPort, mark: d.mark, size: min(length-greHeader, mtu),
 		}
-		copy(b[greHeader:], inner.encodePacket(inner.encodePayload(), 0, false))
+		copy(b, serialize(inner.encodePacket(inner.encodePayload(), 0, false), &layers.GRE{Protocol: layers.EthernetTypeIPv4}))
 	case protoESP:
-		be.PutUint32(b, d.mark)   // security parameters index
-		be.PutUint32(b[4:], d.id) // sequence number
+		binary.BigEndian.PutUint32(b, d.mark)   // security parameters index
+		binary.BigEndian.PutUint32(b[4:], d.id) // sequence number
 	}
 	return b
 }
@@ -205,35 +202,6 @@ func (d *datagram) encodePayload() []byte {
 func (d *datagram) writeMark(b []byte) {
 	binary.BigEndian.PutUint32(b, markMagic)
 	binary.BigEndian.PutUint32(b[4:], d.mark)
-}
-
-// pseudoHeaderSum returns the sum of the pseudo-header for transport checksums (RFC 768, RFC 9293
-// and RFC 8200 section 8.1).
-func (d *datagram) pseudoHeaderSum(length int) uint32 {
-	return sumWords(d.src.AsSlice()) + sumWords(d.dst.AsSlice()) + uint32(d.protocol) + uint32(length)
-}
-
-// checksum returns the Internet checksum (RFC 1071) of b. The second argument is a partial sum to
-// include, such as that of a pseudo-header.
-func checksum(b []byte, before uint32) uint16 {
-	s := before + sumWords(b)
-	for s > 0xffff {
-		s = s>>16 + s&0xffff
-	}
-	return ^uint16(s)
-}
-
-// sumWords returns the sum of the big-endian 16-bit words in b. A packet is too short to overflow
-// the result.
-func sumWords(b []byte) uint32 {
-	var s uint32
-	for ; len(b) >= 2; b = b[2:] {
-		s += uint32(b[0])<<8 | uint32(b[1])
-	}
-	if len(b) == 1 {
-		s += uint32(b[0]) << 8
-	}
-	return s
 }
 
 // Packet holds the parsed headers and the class mark of a captured IP packet.

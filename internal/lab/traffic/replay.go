@@ -7,6 +7,8 @@ import (
 	"io"
 	"time"
 
+	"github.com/gopacket/gopacket"
+
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
 
@@ -71,12 +73,12 @@ func (r *Recording) rewriteAddresses(b []byte) bool {
 		from, until = 12, ipv4Header
 	}
 	addresses := b[from:until]
-	before, half := sumWords(addresses), len(addresses)/2
+	before, half := gopacket.ComputeChecksum(addresses, 0), len(addresses)/2
 	r.To.replaceNetworkBits(addresses[half:])
 	if r.From.IsValid() {
 		r.From.replaceNetworkBits(addresses[:half])
 	}
-	after := sumWords(addresses)
+	after := gopacket.ComputeChecksum(addresses, 0)
 	if is4 {
 		updateChecksum(b[10:], before, after)
 	}
@@ -113,13 +115,6 @@ func (p *Prefix) replaceNetworkBits(address []byte) {
 // updateChecksum incrementally updates the Internet checksum at the start of b (RFC 1624). The
 // arguments before and after are the old and the new sum of the words that have changed.
 func updateChecksum(b []byte, before, after uint32) {
-	s := uint32(^binary.BigEndian.Uint16(b)) + after
-	for before > 0xffff {
-		before = before>>16 + before&0xffff
-	}
-	s += uint32(^uint16(before))
-	for s > 0xffff {
-		s = s>>16 + s&0xffff
-	}
-	binary.BigEndian.PutUint16(b, ^uint16(s))
+	sum := uint32(^binary.BigEndian.Uint16(b)) + after + uint32(gopacket.FoldChecksum(before))
+	binary.BigEndian.PutUint16(b, gopacket.FoldChecksum(sum))
 }

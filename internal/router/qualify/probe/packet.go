@@ -1,10 +1,13 @@
 package probe
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"net/netip"
 	"slices"
+
+	"github.com/gopacket/gopacket"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 )
@@ -131,11 +134,7 @@ func encodeTransport(b []byte, p *flowspec.Packet, tag uint64) {
 // checksum returns the Internet checksum of b (RFC 1071). The result is never 0, which means "no
 // checksum" in UDP.
 func checksum(b []byte) uint16 {
-	var sum uint32
-	for i, octet := range b {
-		sum += uint32(octet) << (8 * (1 - i%2))
-	}
-	return 0xffff - uint16(sum%0xffff)
+	return cmp.Or(gopacket.FoldChecksum(gopacket.ComputeChecksum(b, 0)), 0xffff)
 }
 
 // fingerprint is a truncated hash that identifies a probe. For a single probe, it covers the
