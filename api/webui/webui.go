@@ -36,7 +36,6 @@ import (
 
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/webui/signin"
-	"github.com/tidegate/tidegate/internal/report"
 )
 
 // These constants limit the size of requests, the number of connections and their duration.
@@ -116,12 +115,9 @@ func New(cfg Config, deps Deps) (*Desk, error) {
 	d.mux.Handle("GET /static/", http.StripPrefix("/static/", files))
 	d.mux.Handle(signin.Path, deps.SignIn)
 	d.mux.HandleFunc("GET /live", d.serveLive)
-	d.mux.HandleFunc("GET /attacks/{id}/report", d.serveReport)
-	d.mux.HandleFunc("GET /incidents/{id}/report", d.serveReport)
-	d.mux.HandleFunc("GET /report", d.serveReport)
-	d.mux.Handle("GET /incidents/{id}/evidence.csv", d.serveEvidence(report.CSV))
-	d.mux.Handle("GET /incidents/{id}/evidence.json", d.serveEvidence(report.JSON))
-	d.mux.HandleFunc("GET /drills/{name}", d.serveDrill)
+	for path, handler := range d.documents() {
+		d.mux.Handle("GET "+path, handler)
+	}
 	for _, p := range append(allPages(), drillsPage(cfg.Drills)) {
 		if p.template, err = p.parse(nothingSent); err != nil {
 			return nil, err
