@@ -170,7 +170,7 @@ func (h *History) importFile(ctx context.Context, path string) error {
 		}
 		batch = append(batch, e)
 		if len(batch) == batchSize {
-			err = errors.Join(h.storeEntries(batch), sleep.For(ctx, time.Since(began)))
+			err = errors.Join(h.Import(batch), sleep.For(ctx, time.Since(began)))
 			batch = nil
 			began = time.Now()
 		}
@@ -180,7 +180,7 @@ func (h *History) importFile(ctx context.Context, path string) error {
 		h.deps.Logger.WarnContext(ctx, "the incident history of the backup is damaged", "error", unreadable)
 		err = h.file.recordTime(damagedKey, h.deps.Now())
 	}
-	if err := errors.Join(err, h.storeEntries(batch)); err != nil {
+	if err := errors.Join(err, h.Import(batch)); err != nil {
 		return err
 	}
 	return os.Remove(path)

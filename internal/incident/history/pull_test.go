@@ -115,7 +115,7 @@ func (c *cluster) storeRandomIncident(i int) string {
 		Ended: in.GetEnded(), Sampled: &timestamppb.Timestamp{Seconds: c.Int64N(1000)},
 		Attack: &pb.Attack{AttackId: target, Targets: in.GetTargets(), FirstReported: in.GetBegan(), PeakBitsPerSecond: c.Float64()},
 	}}
-	must(c.t, c.nodes[i].storeEntries([]*pb.HistoryEntry{incident.NewHistoryEntry(in)}))
+	must(c.t, c.nodes[i].Import([]*pb.HistoryEntry{incident.NewHistoryEntry(in)}))
 	return in.GetId()
 }
 

@@ -233,5 +233,5 @@ func (h *History) Mark(id string, mark *pb.IncidentMark) error {
 		return errNotFound
 	}
 	e.GetIncident().Mark = mark
-	return h.storeEntries([]*pb.HistoryEntry{e})
+	return h.Import([]*pb.HistoryEntry{e})
 }
