@@ -89,9 +89,14 @@ images: build ## build the lab images for containerlab and Compose with the loca
 	internal/lab/network/witness.sh
 
 .PHONY: bench
-bench: build ## measure the controller against its targets, in 5 to 10 minutes (BENCH=chapter)
+bench: build ## measure the controller against its targets, in 7 to 12 minutes (BENCH=chapter)
 	TIDEGATE_BIN=$(CURDIR)/bin/tidegate TIDEGATE_BENCH=$(CURDIR)/bin/bench.json \
-	  $(GO) test -run '^$$' -bench '^BenchmarkTargets$$/$(BENCH)' -benchtime 1x -timeout 16m ./integration/bench
+	  $(GO) test -run '^$$' -bench '^BenchmarkTargets$$/$(BENCH)' -benchtime 1x -timeout 21m ./integration/bench
+
+.PHONY: bench-calls
+bench-calls: build ## time every command, REST route and web page, slowest first (BENCH=usual, large, or large/PATTERN)
+	TIDEGATE_BIN=$(CURDIR)/bin/tidegate TIDEGATE_BENCH=$(CURDIR)/bin/bench-calls.json \
+	  $(GO) test -run '^$$' -bench '^BenchmarkCalls$$/$(BENCH)' -benchtime 1x -timeout 21m ./integration/bench
 
 .PHONY: bench-budgets
 bench-budgets: build ## hold integration tests to their limits on time and CPU, on an idle machine (root)

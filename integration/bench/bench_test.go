@@ -1,7 +1,7 @@
 // Package bench_test measures the latency, throughput and memory that users notice. `make bench`
 // runs it and prints each figure with its definition. The nodes are processes of the real binary,
-// with raft on disk and mutual TLS. The routers come from package receiver and connect over
-// loopback TCP.
+// with raft on disk, mutual TLS and the default speaker, which is a process of its own. The routers
+// come from package receiver and connect over loopback TCP.
 package bench_test
 
 import (
@@ -14,7 +14,7 @@ import (
 )
 
 // budget is the time limit for the whole run, about twice what it takes on two slow cores.
-const budget = 15 * time.Minute
+const budget = 20 * time.Minute
 
 // These environment variables are set by `make bench`.
 const (
@@ -52,6 +52,7 @@ func BenchmarkTargets(b *testing.B) {
 		{"resync", measureResync},
 		{"signals", measureSignals},
 		{"scale", measureScale},
+		{"memory", measureMemory},
 	} {
 		b.Run(c.name, func(b *testing.B) {
 			c.run(b, s)
@@ -59,7 +60,13 @@ func BenchmarkTargets(b *testing.B) {
 			b.ReportMetric(0, "ns/op")
 		})
 	}
-	s.report.took = time.Since(began)
+	s.finish(b, time.Since(began))
+}
+
+// finish prints and saves the figures, and fails the benchmark for each missed target.
+func (s *suite) finish(b *testing.B, took time.Duration) {
+	b.Helper()
+	s.report.took = took
 	s.report.print(os.Stdout)
 	if path := os.Getenv(envJSON); path != "" {
 		if err := s.report.save(path); err != nil {
@@ -74,7 +81,7 @@ func BenchmarkTargets(b *testing.B) {
 }
 
 // binary returns the path of the tidegate binary to measure, and builds it if necessary.
-func binary(b *testing.B) string {
+func binary(b testing.TB) string {
 	b.Helper()
 	if path := os.Getenv(envBinary); path != "" {
 		return path

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
-	"os/exec"
 	"runtime"
 	"runtime/debug"
 	"slices"
@@ -144,15 +143,7 @@ func (c *churn) checkSpeakerMemory() {
 	c.b.Helper()
 	most := 0
 	for _, n := range c.l.nodes {
-		for _, pid := range n.children(c.b) {
-			text, err := os.ReadFile("/proc/" + pid + "/status")
-			_, peak, _ := strings.Cut(string(text), "VmHWM:")
-			var kB int
-			if _, serr := fmt.Sscan(peak, &kB); err != nil || serr != nil {
-				c.b.Fatalf("cannot read the memory of a speaker: %v, %v", err, serr)
-			}
-			most = max(most, kB>>10)
-		}
+		most = max(most, int(peakMiB(c.b, n.speaker.Pid)))
 	}
 	fmt.Printf("a speaker took %d MiB at most\n", most)
 	if most == 0 || most > maxSpeakerMiB {
@@ -163,12 +154,6 @@ func (c *churn) checkSpeakerMemory() {
 // restart kills the node and checks how long it takes to become ready again.
 func (c *churn) restart() {
 	c.b.Helper()
-	// Speakers outlive their nodes, and are not children of the restarted processes.
-	var speakers []string
-	for _, n := range c.l.nodes {
-		speakers = append(speakers, n.children(c.b)...)
-	}
-	c.b.Cleanup(func() { _ = exec.Command("kill", speakers...).Run() })
 	c.node.kill()
 	began, before := time.Now(), readTicks(c.b)
 	c.l.start()
@@ -219,22 +204,8 @@ func newChurn(b *testing.B, s *suite, nodes int, pace int) *churn {
 		}
 	}
 	c := &churn{b: b, s: s, l: newLab(b, s, nodes), router: newRouter(b, 1<<16), awaited: make(map[arrival]time.Time)}
-	c.l.speaker = "supervised" // This is the production setup.
-	c.l.writeNodes()
 	c.l.start()
 	c.node = c.l.leader()
-	b.Cleanup(func() { // A speaker outlives its node.
-		var speakers []string
-		for _, n := range c.l.nodes {
-			speakers = append(speakers, n.children(b)...)
-		}
-		c.l.stop()
-		for _, pid := range speakers {
-			if err := exec.Command("kill", pid).Run(); err != nil {
-				b.Errorf("cannot stop the speaker with PID %s: %v", pid, err)
-			}
-		}
-	})
 	text := yamlOf(docs) + unusedDocuments(size) + "---\n" + routerYAML(c.router.Addr())
 	numbers := &keyNumbers{of: make(map[flowspec.Key]int)}
 	for i := range churnRouters - 1 {

@@ -163,6 +163,12 @@ type flowTape struct {
 	next      int
 }
 
+func (t *flowTape) nextDatagram() []byte {
+	datagram := t.datagrams[t.next%len(t.datagrams)]
+	t.next++
+	return datagram
+}
+
 // perDatagram is the number of flows in one datagram.
 const perDatagram = 30
 
@@ -195,8 +201,7 @@ func (s *flowSender) play(b *testing.B, duration time.Duration, look func(), tap
 	for start := time.Now(); time.Since(start) < duration; <-ticker.C {
 		for i, t := range tapes {
 			for due := int(time.Since(start).Seconds() * float64(t.rate)); sent[i] < due; sent[i] += perDatagram {
-				s.send(b, t.datagrams[t.next%len(t.datagrams)])
-				t.next++
+				s.send(b, t.nextDatagram())
 			}
 		}
 		if look != nil {
@@ -206,13 +211,20 @@ func (s *flowSender) play(b *testing.B, duration time.Duration, look func(), tap
 }
 
 func (s *flowSender) send(b *testing.B, datagram []byte) {
+	if err := s.write(datagram); err != nil {
+		b.Fatal(err)
+	}
+}
+
+func (s *flowSender) write(datagram []byte) error {
 	wire.BigEndian.PutUint32(datagram[4:], uint32(time.Now().Unix()))
 	wire.BigEndian.PutUint32(datagram[8:], uint32(s.flows))
 	if _, err := s.conn.Write(datagram); err != nil {
-		b.Fatal(err)
+		return err
 	}
 	s.datagrams++
 	s.flows += perDatagram
+	return nil
 }
 
 func (load flowLoad) startTidegate(b *testing.B, address netip.AddrPort) flowCollector {

@@ -50,7 +50,7 @@ func makeInventory(customers, links, blocks int) []inventory.Document {
 	link := 0
 	for i := range customers {
 		c := &inventory.Customer{
-			ID: inventory.CustomerID(fmt.Sprintf("c%05d", i)), Name: fmt.Sprintf("Customer %d", i),
+			ID: inventory.CustomerID(customerID(i)), Name: fmt.Sprintf("Customer %d", i),
 			Official: []netip.Prefix{official(i)}, Contacts: []string{fmt.Sprintf("noc@c%05d.example", i)},
 		}
 		for ; link*customers < links*(i+1); link++ {
@@ -77,6 +77,8 @@ func unusedDocuments(size float64) string {
 	}
 	return b.String()
 }
+
+func customerID(i int) string { return fmt.Sprintf("c%05d", i) }
 
 // official returns the official prefix of customer i.
 func official(i int) netip.Prefix { return prefix("%d.%d.%d.0/22", 20+i>>14, i>>6&255, i%64*4) }

@@ -3,10 +3,7 @@ package bench_test
 import (
 	"context"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -24,51 +21,6 @@ const (
 	// for each stream, which gRPC's flow control alone may buffer unless it is limited.
 	overloadGrowth = overloadStreams * 16
 )
-
-// memory is a node's memory use in MiB. The field resident includes the speaker's process. The
-// field live is the heap in use after the last garbage collection, calculated as half of the
-// threshold for the next one.
-type memory struct{ resident, live, speaker float64 }
-
-func (n *node) memory(b *testing.B) memory {
-	b.Helper()
-	m, err := n.metrics()
-	if err != nil {
-		b.Fatal(err)
-	}
-	const mib = 1 << 20
-	resident, speaker := m["process_resident_memory_bytes"], 0.0
-	for _, pid := range n.children(b) {
-		text, err := os.ReadFile("/proc/" + pid + "/statm")
-		var size, pages float64
-		if _, serr := fmt.Sscan(string(text), &size, &pages); err != nil || serr != nil {
-			b.Fatalf("cannot read the memory of the speaker: %v, %v", err, serr)
-		}
-		speaker += pages * float64(os.Getpagesize())
-	}
-	return memory{resident: (resident + speaker) / mib, live: m["go_memstats_next_gc_bytes"] / 2 / mib, speaker: speaker / mib}
-}
-
-// children returns the IDs of the node's child processes, that is, of its speaker if that runs
-// separately.
-func (n *node) children(b *testing.B) []string {
-	b.Helper()
-	if n.cmd == nil {
-		return nil
-	}
-	// Each thread has its own list.
-	lists, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", n.cmd.Process.Pid))
-	if err != nil {
-		b.Fatal(err)
-	}
-	var out []string
-	for _, name := range lists {
-		if text, err := os.ReadFile(name); err == nil { // An error means that the thread has ended.
-			out = append(out, strings.Fields(string(text))...)
-		}
-	}
-	return out
-}
 
 // idlePeriod is how long an idle node is observed to find its minimum memory use.
 const idlePeriod = 2 * time.Second

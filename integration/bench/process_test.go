@@ -38,9 +38,6 @@ type lab struct {
 	ca     *pki.CA
 	nodes  []*node
 	timing string // the raft timing, or empty for the default
-	// speaker is the speaker's process mode. If it is empty, the speaker runs in the node's
-	// process. BenchmarkSpeakerProcess measures the cost of a separate process.
-	speaker string
 	more    string // additional lines for each configuration file
 }
 
@@ -50,6 +47,9 @@ type node struct {
 	address             netip.Addr // its BGP router ID and source address
 	cmd                 *exec.Cmd
 	ended               chan struct{}
+	// speaker is the process of the node's speaker, or nil. It outlives a killed node, which adopts
+	// it after a restart.
+	speaker *os.Process
 }
 
 // newLab creates the files of n nodes without starting them.
@@ -88,7 +88,7 @@ func (l *lab) file(n *node) string {
 		members = append(members, m.settings())
 	}
 	text := n.settings().Config(members, "timing: "+cmp.Or(l.timing, controller.TimingDefault))
-	return text + "speaker: {process: " + cmp.Or(l.speaker, "in-process") + "}\n" + l.more
+	return text + l.more
 }
 
 func (n *node) settings() harness.Node {
@@ -153,17 +153,40 @@ func (l *lab) start() {
 	l.b.Cleanup(l.stop)
 	for _, n := range l.nodes {
 		l.until("node "+n.id+" is ready", func() bool { return harness.Monitor{}.Ready(l.ctx, n.http) == nil })
+		l.until("node "+n.id+" has a speaker", n.findSpeaker)
 	}
 }
 
-// stop kills the nodes and waits until they have exited.
+// findSpeaker sets n.speaker to the node's child process, unless the speaker is already known. It
+// reports whether it is known now.
+func (n *node) findSpeaker() bool {
+	if n.speaker != nil || n.cmd == nil {
+		return n.speaker != nil
+	}
+	// Each thread has its own list of children.
+	for _, name := range must(filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", n.cmd.Process.Pid))) {
+		text, _ := os.ReadFile(name) // The thread may have ended.
+		var pid int
+		if _, err := fmt.Sscan(string(text), &pid); err == nil {
+			n.speaker = must(os.FindProcess(pid))
+		}
+	}
+	return n.speaker != nil
+}
+
+// stop kills the nodes and their speakers.
 func (l *lab) stop() {
 	for _, n := range l.nodes {
+		hasSpeaker := n.findSpeaker()
 		n.kill()
+		if hasSpeaker {
+			_ = n.speaker.Kill() // It may have exited already.
+			n.speaker = nil
+		}
 	}
 }
 
-// kill kills the node if it is running, and waits until it has exited.
+// kill kills the node if it is running, and waits until it has exited. Its speaker keeps running.
 func (n *node) kill() {
 	if n.cmd == nil {
 		return

@@ -260,11 +260,7 @@ func (z *sizedNode) startMitigations() {
 func (z *sizedNode) measureHeavyOperations() {
 	b, s, l, node, admin, text := z.b, z.s, z.l, z.node, z.admin, z.text
 	defer l.stop()
-	m, err := node.metrics()
-	if err != nil {
-		b.Fatal(err)
-	}
-	z.add("memory of the node", "MiB", false, m["process_resident_memory_bytes"]/(1<<20))
+	z.add("memory of the node and its speaker", "MiB", false, node.memory(b).resident)
 
 	waited := longestVerdictDuring(b, z.stream, z.n, func() { l.apply(node, strings.ReplaceAll(text, "name: Customer", "name: Anew")) })
 	if z.size == 10 {
