@@ -16,7 +16,10 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 	"google.golang.org/protobuf/encoding/protodelim"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
 
+	"github.com/tidegate/tidegate/internal/incident"
 	"github.com/tidegate/tidegate/internal/lib/atomicfile"
 	"github.com/tidegate/tidegate/internal/lib/sleep"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
@@ -54,8 +57,8 @@ func (h *History) Export(w io.Writer, limit int) error {
 	for _, kind := range []byte("IM") { // Incident keys begin with I, and mitigation keys with M.
 		key, err := h.previousKey([]byte{kind + 1})
 		for len(key) > 0 && key[0] == kind && counter.written <= limit {
-			if e := h.loadEntry(key, true); e != nil {
-				if _, err := protodelim.MarshalTo(out, e); err != nil {
+			if entry := h.encodedEntry(key); entry != nil {
+				if _, err := out.Write(protowire.AppendBytes(nil, entry)); err != nil {
 					return err
 				}
 			}
@@ -73,6 +76,40 @@ func (h *History) Export(w io.Writer, limit int) error {
 		}
 	}
 	return out.Close()
+}
+
+// encodedEntry returns an encoding of what loadEntry returns with sources, or nil if there is no such
+// entry. It copies a stored entry without decoding it, which would take most of an export's time.
+func (h *History) encodedEntry(key []byte) (out []byte) {
+	h.mu.Lock()
+	isPending := h.pending[string(key)] != nil
+	h.mu.Unlock()
+	if isPending {
+		out, _ = proto.Marshal(h.loadEntry(key, true)) // An entry that cannot be encoded is never stored either.
+		return out
+	}
+	_ = h.file.view(func(tx *bolt.Tx) error { // The method currentProblems reports a read failure.
+		var err error
+		if out, err = readEncodedEntry(tx, key); err != nil && !errors.Is(err, errNotFound) {
+			h.file.markDamaged(tx.DB())
+		}
+		return nil
+	})
+	return out
+}
+
+// readEncodedEntry is like readEntry with sources, but returns the entry's encoding.
+func readEncodedEntry(tx *bolt.Tx, key []byte) ([]byte, error) {
+	entry, err := getEncoded(tx, entriesBucket, key)
+	if err != nil || !isIncidentKey(key) {
+		return bytes.Clone(entry), err
+	}
+	sources, err := readSources(tx, key)
+	if err != nil {
+		return nil, err
+	}
+	// A decoder merges concatenated encodings into one message.
+	return proto.MarshalOptions{}.MarshalAppend(bytes.Clone(entry), incident.NewHistoryEntry(&pb.Incident{Sources: sources}))
 }
 
 // previousKey returns the highest index key that is less than the given key, or nil if there is

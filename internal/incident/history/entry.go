@@ -115,15 +115,23 @@ func readEntry(tx *bolt.Tx, key []byte, withSources bool) (*pb.HistoryEntry, err
 		return nil, err
 	}
 	if in := e.GetIncident(); in != nil && withSources {
-		in.Sources = &pb.SampledSources{}
-		switch err := getMessage(tx, sourcesBucket, key, in.GetSources()); {
-		case errors.Is(err, errNotFound):
-			in.Sources.Expired = true
-		case err != nil:
+		var err error
+		if in.Sources, err = readSources(tx, key); err != nil {
 			return nil, err
 		}
 	}
 	return e, nil
+}
+
+// readSources returns the sources of a stored incident, which are marked as expired if they have
+// been deleted.
+func readSources(tx *bolt.Tx, key []byte) (*pb.SampledSources, error) {
+	sources := &pb.SampledSources{}
+	err := getMessage(tx, sourcesBucket, key, sources)
+	if errors.Is(err, errNotFound) {
+		return &pb.SampledSources{Expired: true}, nil
+	}
+	return sources, err
 }
 
 // getEntry returns the entry with the given key, or nil if it is missing or damaged. A damaged

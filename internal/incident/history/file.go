@@ -290,12 +290,17 @@ func putMessage(tx *bolt.Tx, name string, key []byte, m proto.Message) error {
 	return bucket(tx, name).Put(key, appendChecksum(data))
 }
 
-func getMessage(tx *bolt.Tx, name string, key []byte, into proto.Message) error {
+// getEncoded returns the value of a key without its checksum. It is valid only during the transaction.
+func getEncoded(tx *bolt.Tx, name string, key []byte) ([]byte, error) {
 	value := bucket(tx, name).Get(key)
 	if value == nil {
-		return errNotFound
+		return nil, errNotFound
 	}
-	data, err := verifyChecksum(value)
+	return verifyChecksum(value)
+}
+
+func getMessage(tx *bolt.Tx, name string, key []byte, into proto.Message) error {
+	data, err := getEncoded(tx, name, key)
 	if err != nil {
 		return err
 	}
