@@ -34,6 +34,10 @@ const (
 	outdatedAfter = 10 * time.Second
 	// maxRules limits the cost of a measurement, which matches each sample against each rule.
 	maxRules = 1000
+	// overflowInterval is the least time between two updates of the incidents while there are more than
+	// incident.MaxVictims victims. Ticks come once a second and may be late, and the next update must
+	// still come within incident.Step. Otherwise each update leaves a gap in every incident.
+	overflowInterval = incident.Step - 1500*time.Millisecond
 )
 
 // Config sets the thresholds above which a mitigation counts as leaking or as harmful. Zero values
@@ -141,7 +145,7 @@ func (w *watcher) tick(now time.Time) {
 		}
 	}
 	w.leads = leads
-	if !w.overflow || now.Sub(w.lastSync) >= incident.Step {
+	if !w.overflow || now.Sub(w.lastSync) >= overflowInterval {
 		// Sorting 20,000 attacks every second would delay decisions.
 		s := w.deps.State()
 		w.deps.Incidents.Tick(s, leads, now)
