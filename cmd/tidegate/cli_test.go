@@ -456,6 +456,7 @@ func TestCommandsWithoutCluster(t *testing.T) {
 		{"an argument too few", []string{"customer", "show"}, 2, "", "ID is missing; usage: tidegate customer show ID"},
 		{"no server", []string{"peers"}, 2, "", "no server specified"},
 		{"serve without a file", []string{"serve"}, 2, "", "config"},
+		{"serve with too little memory", []string{"serve", "--config", file, "--memory", "4"}, 2, "", "--memory 4 is not between 256"},
 		{"serve with an unknown key", []string{"serve", "--config", file}, 2, "", "n.yaml:4:1: foo: unknown key; valid keys:"},
 		{"check with an unknown key", []string{"check", "--config", file}, 2, "", "n.yaml:4:1: foo: unknown key"},
 		{"check", []string{"check", "--config", good}, 0, "ok  data_dir", ""},

@@ -25,6 +25,7 @@ import (
 func ServeCommand(a *cli.App) *cobra.Command {
 	var file string
 	var external bool
+	var memory int64
 	c := a.NewCommand("serve --config FILE", "run a node", `Runs one node until it receives SIGTERM or SIGINT.
 A second signal stops it immediately.
 
@@ -33,6 +34,9 @@ secrets and the cluster's members. Without a cluster section, it runs as a singl
 no tls section, it creates its own certificates on first start and prints how to use them.
 "tidegate check" validates the file without starting the node.`,
 		cli.ExactArgs(), func(ctx context.Context, _ *output.Printer, _ []string) error {
+			if memory < minNodeMemory || memory > maxNodeMemory {
+				return &client.UsageError{Text: fmt.Sprintf("--memory %d is not between %d and %d (MiB)", memory, minNodeMemory, maxNodeMemory)}
+			}
 			cfg, err := cli.ReadNodeConfig(file)
 			if err != nil {
 				return err
@@ -61,6 +65,9 @@ no tls section, it creates its own certificates on first start and prints how to
 					deps.Logger.Warn("cannot notify the service manager that the node is ready", "err", err)
 				}
 			}
+			ctx, cancel := context.WithCancel(ctx)
+			defer cancel()
+			go limitMemory(ctx, memory, deps.Logger)
 			n, err := node.New(cfg, deps)
 			if err == nil {
 				err = n.Run(ctx)
@@ -72,6 +79,7 @@ no tls section, it creates its own certificates on first start and prints how to
 			return err
 		})
 	cli.AddConfigFlag(c, &file)
+	c.Flags().Int64Var(&memory, "memory", defaultNodeMemory, "memory limit in MiB; a node whose data needs more exceeds it, and logs a warning")
 	c.Flags().BoolVar(&external, "external-speaker", false,
 		"do not start the BGP speaker, because it runs as a separate service; same as speaker: {process: external}")
 	return c
