@@ -123,6 +123,7 @@ var rolesByMethod = map[string]string{
 	"/tidegate.v1.ClusterService/FinalizeLevel":                      ".a......",
 	"/tidegate.v1.MemberService/Checkpoints":                         "m.......",
 	"/tidegate.v1.ClusterService/Backup":                             ".a......",
+	"/tidegate.v1.ClusterService/GetProfile":                         ".a......",
 }
 
 // isListed reports whether rolesByMethod lets a role call a method. The combined role has no column,

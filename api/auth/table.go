@@ -144,6 +144,7 @@ func Table() Rights {
 		pb.ClusterService_TransferLeader_FullMethodName: {Roles: admins, Forward: ForwardIfNeeded},
 		pb.ClusterService_FinalizeLevel_FullMethodName:  {Roles: admins, Forward: ForwardAlways},
 		pb.ClusterService_Backup_FullMethodName:         {Roles: admins},
+		pb.ClusterService_GetProfile_FullMethodName:     {Roles: admins},
 
 		// All readers may see the audit log, because it reveals no more than the mitigations, which
 		// also show who did what and why.

@@ -94,7 +94,7 @@ func (in *installation) measure(b *testing.B, name string, c call) figure {
 func (in *installation) perform(name string, c call) ([]byte, error) {
 	kind, rest, _ := strings.Cut(name, " ")
 	if kind == kindCommand {
-		return in.runCommand(c.exitCode, strings.Fields(rest + " " + c.args)...)
+		return in.runCommand(c.exitCode, strings.Fields(rest+" "+c.args)...)
 	}
 	path := wildcards.ReplaceAllLiteralString(strings.TrimSuffix(rest, "{$}"), c.id) + "?" + c.args
 	switch {

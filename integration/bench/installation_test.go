@@ -93,11 +93,12 @@ func newInstallation(b *testing.B, s *suite, size installationSize) *installatio
 		attacked = must(in.admin.Traffic.ListAttacks(s.ctx, &pb.ListAttacksRequest{Customer: customerID(0)})).GetAttacks()[0]
 		return attacked.GetIncident() != ""
 	})
+	mitigation := must(in.admin.Mitigations.List(s.ctx, &pb.ListRequest{Customer: customerID(0)})).GetMitigations()[0]
 	first, _ := docs[len(docs)-size.customers].(*inventory.Customer)
 	link := first.Links[0].Prefix.String()
 	in.placeholders = []string{
 		"{customer}", customerID(0), "{target}", target(0, 0).Addr().String(), "{link}", link, "{escaped-link}", url.PathEscape(link),
-		"{mitigation}", attacked.GetMitigation(), "{incident}", attacked.GetIncident(), "{past}", past, "{circuit}", circuit,
+		"{mitigation}", mitigation.GetId(), "{incident}", attacked.GetIncident(), "{past}", past, "{circuit}", circuit,
 		"{approval}", in.requestApproval(), "{inventory}", l.write("inventory.yaml", text), "{dir}", b.TempDir(),
 		"{config}", filepath.Join(l.dir, n.id+".yaml"), "{as-detector}", "--tls-dir " + l.tls(auth.Detector, "flowmon"),
 		"{mail-config}", l.write("mail.yaml", l.file(n)+"mail: {server: \"mail.example.net:25\", from: noc@example.net}\n"),

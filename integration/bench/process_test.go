@@ -38,7 +38,7 @@ type lab struct {
 	ca     *pki.CA
 	nodes  []*node
 	timing string // the raft timing, or empty for the default
-	more    string // additional lines for each configuration file
+	more   string // additional lines for each configuration file
 }
 
 // node is one process of the real binary.

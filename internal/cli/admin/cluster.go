@@ -23,7 +23,7 @@ func ClusterCommand(a *cli.App) *cobra.Command {
 		clusterStatusCommand(a), clusterFreezeCommand(a), clusterUnfreezeCommand(a),
 		clusterJoinCommand(a), clusterRemoveCommand(a), clusterTransferCommand(a),
 		clusterFinalizeCommand(a), clusterBackupCommand(a), clusterRestoreCommand(a),
-		clusterRecoverCommand(a), clusterTestAlertCommand(a))
+		clusterRecoverCommand(a), clusterTestAlertCommand(a), clusterProfileCommand(a))
 }
 
 func clusterStatusCommand(a *cli.App) *cobra.Command {

@@ -1037,6 +1037,105 @@ func (x *BackupResponse) GetPart() []byte {
 	return nil
 }
 
+type GetProfileRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The kind of profile: heap, cpu or goroutine. The default is heap. A CPU profile takes 10 seconds.
+	Kind          string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetProfileRequest) Reset() {
+	*x = GetProfileRequest{}
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetProfileRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetProfileRequest) ProtoMessage() {}
+
+func (x *GetProfileRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetProfileRequest.ProtoReflect.Descriptor instead.
+func (*GetProfileRequest) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *GetProfileRequest) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+type GetProfileResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The node that was profiled.
+	Node string `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	// The profile, in the compressed format that pprof reads.
+	Profile       []byte `protobuf:"bytes,2,opt,name=profile,proto3" json:"profile,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetProfileResponse) Reset() {
+	*x = GetProfileResponse{}
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetProfileResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetProfileResponse) ProtoMessage() {}
+
+func (x *GetProfileResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetProfileResponse.ProtoReflect.Descriptor instead.
+func (*GetProfileResponse) Descriptor() ([]byte, []int) {
+	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *GetProfileResponse) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *GetProfileResponse) GetProfile() []byte {
+	if x != nil {
+		return x.Profile
+	}
+	return nil
+}
+
 type FinalizeLevelRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	RequestId     string                 `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
@@ -1047,7 +1146,7 @@ type FinalizeLevelRequest struct {
 
 func (x *FinalizeLevelRequest) Reset() {
 	*x = FinalizeLevelRequest{}
-	mi := &file_tidegate_v1_cluster_proto_msgTypes[11]
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1059,7 +1158,7 @@ func (x *FinalizeLevelRequest) String() string {
 func (*FinalizeLevelRequest) ProtoMessage() {}
 
 func (x *FinalizeLevelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_cluster_proto_msgTypes[11]
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1072,7 +1171,7 @@ func (x *FinalizeLevelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeLevelRequest.ProtoReflect.Descriptor instead.
 func (*FinalizeLevelRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *FinalizeLevelRequest) GetRequestId() string {
@@ -1102,7 +1201,7 @@ type FinalizeLevelResponse struct {
 
 func (x *FinalizeLevelResponse) Reset() {
 	*x = FinalizeLevelResponse{}
-	mi := &file_tidegate_v1_cluster_proto_msgTypes[12]
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1114,7 +1213,7 @@ func (x *FinalizeLevelResponse) String() string {
 func (*FinalizeLevelResponse) ProtoMessage() {}
 
 func (x *FinalizeLevelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_cluster_proto_msgTypes[12]
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1127,7 +1226,7 @@ func (x *FinalizeLevelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeLevelResponse.ProtoReflect.Descriptor instead.
 func (*FinalizeLevelResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *FinalizeLevelResponse) GetWrite() *WriteInfo {
@@ -1175,7 +1274,7 @@ type Quarantine struct {
 
 func (x *Quarantine) Reset() {
 	*x = Quarantine{}
-	mi := &file_tidegate_v1_cluster_proto_msgTypes[13]
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1187,7 +1286,7 @@ func (x *Quarantine) String() string {
 func (*Quarantine) ProtoMessage() {}
 
 func (x *Quarantine) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_cluster_proto_msgTypes[13]
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1200,7 +1299,7 @@ func (x *Quarantine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quarantine.ProtoReflect.Descriptor instead.
 func (*Quarantine) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Quarantine) GetDetector() string {
@@ -1257,7 +1356,7 @@ type FreezeRequest struct {
 
 func (x *FreezeRequest) Reset() {
 	*x = FreezeRequest{}
-	mi := &file_tidegate_v1_cluster_proto_msgTypes[14]
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1269,7 +1368,7 @@ func (x *FreezeRequest) String() string {
 func (*FreezeRequest) ProtoMessage() {}
 
 func (x *FreezeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_cluster_proto_msgTypes[14]
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1282,7 +1381,7 @@ func (x *FreezeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreezeRequest.ProtoReflect.Descriptor instead.
 func (*FreezeRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *FreezeRequest) GetRequestId() string {
@@ -1318,7 +1417,7 @@ type FreezeResponse struct {
 
 func (x *FreezeResponse) Reset() {
 	*x = FreezeResponse{}
-	mi := &file_tidegate_v1_cluster_proto_msgTypes[15]
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1330,7 +1429,7 @@ func (x *FreezeResponse) String() string {
 func (*FreezeResponse) ProtoMessage() {}
 
 func (x *FreezeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_cluster_proto_msgTypes[15]
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1343,7 +1442,7 @@ func (x *FreezeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreezeResponse.ProtoReflect.Descriptor instead.
 func (*FreezeResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *FreezeResponse) GetFreeze() *Freeze {
@@ -1377,7 +1476,7 @@ type UnfreezeRequest struct {
 
 func (x *UnfreezeRequest) Reset() {
 	*x = UnfreezeRequest{}
-	mi := &file_tidegate_v1_cluster_proto_msgTypes[16]
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1389,7 +1488,7 @@ func (x *UnfreezeRequest) String() string {
 func (*UnfreezeRequest) ProtoMessage() {}
 
 func (x *UnfreezeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_cluster_proto_msgTypes[16]
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1402,7 +1501,7 @@ func (x *UnfreezeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnfreezeRequest.ProtoReflect.Descriptor instead.
 func (*UnfreezeRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *UnfreezeRequest) GetRequestId() string {
@@ -1429,7 +1528,7 @@ type UnfreezeResponse struct {
 
 func (x *UnfreezeResponse) Reset() {
 	*x = UnfreezeResponse{}
-	mi := &file_tidegate_v1_cluster_proto_msgTypes[17]
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1441,7 +1540,7 @@ func (x *UnfreezeResponse) String() string {
 func (*UnfreezeResponse) ProtoMessage() {}
 
 func (x *UnfreezeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_cluster_proto_msgTypes[17]
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1454,7 +1553,7 @@ func (x *UnfreezeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnfreezeResponse.ProtoReflect.Descriptor instead.
 func (*UnfreezeResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *UnfreezeResponse) GetWrite() *WriteInfo {
@@ -1485,7 +1584,7 @@ type QuarantineDetectorRequest struct {
 
 func (x *QuarantineDetectorRequest) Reset() {
 	*x = QuarantineDetectorRequest{}
-	mi := &file_tidegate_v1_cluster_proto_msgTypes[18]
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1497,7 +1596,7 @@ func (x *QuarantineDetectorRequest) String() string {
 func (*QuarantineDetectorRequest) ProtoMessage() {}
 
 func (x *QuarantineDetectorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_cluster_proto_msgTypes[18]
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1510,7 +1609,7 @@ func (x *QuarantineDetectorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuarantineDetectorRequest.ProtoReflect.Descriptor instead.
 func (*QuarantineDetectorRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *QuarantineDetectorRequest) GetRequestId() string {
@@ -1551,7 +1650,7 @@ type QuarantineDetectorResponse struct {
 
 func (x *QuarantineDetectorResponse) Reset() {
 	*x = QuarantineDetectorResponse{}
-	mi := &file_tidegate_v1_cluster_proto_msgTypes[19]
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1563,7 +1662,7 @@ func (x *QuarantineDetectorResponse) String() string {
 func (*QuarantineDetectorResponse) ProtoMessage() {}
 
 func (x *QuarantineDetectorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_cluster_proto_msgTypes[19]
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1576,7 +1675,7 @@ func (x *QuarantineDetectorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuarantineDetectorResponse.ProtoReflect.Descriptor instead.
 func (*QuarantineDetectorResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{19}
+	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *QuarantineDetectorResponse) GetWrite() *WriteInfo {
@@ -1604,7 +1703,7 @@ type ReleaseDetectorRequest struct {
 
 func (x *ReleaseDetectorRequest) Reset() {
 	*x = ReleaseDetectorRequest{}
-	mi := &file_tidegate_v1_cluster_proto_msgTypes[20]
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1616,7 +1715,7 @@ func (x *ReleaseDetectorRequest) String() string {
 func (*ReleaseDetectorRequest) ProtoMessage() {}
 
 func (x *ReleaseDetectorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_cluster_proto_msgTypes[20]
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1629,7 +1728,7 @@ func (x *ReleaseDetectorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseDetectorRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseDetectorRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{20}
+	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ReleaseDetectorRequest) GetRequestId() string {
@@ -1663,7 +1762,7 @@ type ReleaseDetectorResponse struct {
 
 func (x *ReleaseDetectorResponse) Reset() {
 	*x = ReleaseDetectorResponse{}
-	mi := &file_tidegate_v1_cluster_proto_msgTypes[21]
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1675,7 +1774,7 @@ func (x *ReleaseDetectorResponse) String() string {
 func (*ReleaseDetectorResponse) ProtoMessage() {}
 
 func (x *ReleaseDetectorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_cluster_proto_msgTypes[21]
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1688,7 +1787,7 @@ func (x *ReleaseDetectorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseDetectorResponse.ProtoReflect.Descriptor instead.
 func (*ReleaseDetectorResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{21}
+	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ReleaseDetectorResponse) GetWrite() *WriteInfo {
@@ -1713,7 +1812,7 @@ type ListDetectorsRequest struct {
 
 func (x *ListDetectorsRequest) Reset() {
 	*x = ListDetectorsRequest{}
-	mi := &file_tidegate_v1_cluster_proto_msgTypes[22]
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1725,7 +1824,7 @@ func (x *ListDetectorsRequest) String() string {
 func (*ListDetectorsRequest) ProtoMessage() {}
 
 func (x *ListDetectorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_cluster_proto_msgTypes[22]
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1738,7 +1837,7 @@ func (x *ListDetectorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDetectorsRequest.ProtoReflect.Descriptor instead.
 func (*ListDetectorsRequest) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{22}
+	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 type ListDetectorsResponse struct {
@@ -1751,7 +1850,7 @@ type ListDetectorsResponse struct {
 
 func (x *ListDetectorsResponse) Reset() {
 	*x = ListDetectorsResponse{}
-	mi := &file_tidegate_v1_cluster_proto_msgTypes[23]
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1763,7 +1862,7 @@ func (x *ListDetectorsResponse) String() string {
 func (*ListDetectorsResponse) ProtoMessage() {}
 
 func (x *ListDetectorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_cluster_proto_msgTypes[23]
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1776,7 +1875,7 @@ func (x *ListDetectorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDetectorsResponse.ProtoReflect.Descriptor instead.
 func (*ListDetectorsResponse) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{23}
+	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListDetectorsResponse) GetDetectors() []*DetectorStatus {
@@ -1810,7 +1909,7 @@ type DetectorStatus struct {
 
 func (x *DetectorStatus) Reset() {
 	*x = DetectorStatus{}
-	mi := &file_tidegate_v1_cluster_proto_msgTypes[24]
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1822,7 +1921,7 @@ func (x *DetectorStatus) String() string {
 func (*DetectorStatus) ProtoMessage() {}
 
 func (x *DetectorStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_tidegate_v1_cluster_proto_msgTypes[24]
+	mi := &file_tidegate_v1_cluster_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1835,7 +1934,7 @@ func (x *DetectorStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DetectorStatus.ProtoReflect.Descriptor instead.
 func (*DetectorStatus) Descriptor() ([]byte, []int) {
-	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{24}
+	return file_tidegate_v1_cluster_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *DetectorStatus) GetName() string {
@@ -1970,7 +2069,12 @@ const file_tidegate_v1_cluster_proto_rawDesc = "" +
 	"\rBackupRequest\x12%\n" +
 	"\x0eallow_outdated\x18\x01 \x01(\bR\rallowOutdated\"$\n" +
 	"\x0eBackupResponse\x12\x12\n" +
-	"\x04part\x18\x01 \x01(\fR\x04part\"M\n" +
+	"\x04part\x18\x01 \x01(\fR\x04part\"'\n" +
+	"\x11GetProfileRequest\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\"B\n" +
+	"\x12GetProfileResponse\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
+	"\aprofile\x18\x02 \x01(\fR\aprofile\"M\n" +
 	"\x14FinalizeLevelRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\tR\trequestId\x12\x16\n" +
@@ -2032,13 +2136,15 @@ const file_tidegate_v1_cluster_proto_rawDesc = "" +
 	"\x04most\x18\x04 \x01(\rR\x04most\x127\n" +
 	"\n" +
 	"quarantine\x18\x05 \x01(\v2\x17.tidegate.v1.QuarantineR\n" +
-	"quarantine2\xf4\x06\n" +
+	"quarantine2\xc3\a\n" +
 	"\x0eClusterService\x12A\n" +
 	"\x06Status\x12\x1a.tidegate.v1.StatusRequest\x1a\x1b.tidegate.v1.StatusResponse\x12;\n" +
 	"\x04Join\x12\x18.tidegate.v1.JoinRequest\x1a\x19.tidegate.v1.JoinResponse\x12A\n" +
 	"\x06Remove\x12\x1a.tidegate.v1.RemoveRequest\x1a\x1b.tidegate.v1.RemoveResponse\x12Y\n" +
 	"\x0eTransferLeader\x12\".tidegate.v1.TransferLeaderRequest\x1a#.tidegate.v1.TransferLeaderResponse\x12C\n" +
-	"\x06Backup\x12\x1a.tidegate.v1.BackupRequest\x1a\x1b.tidegate.v1.BackupResponse0\x01\x12V\n" +
+	"\x06Backup\x12\x1a.tidegate.v1.BackupRequest\x1a\x1b.tidegate.v1.BackupResponse0\x01\x12M\n" +
+	"\n" +
+	"GetProfile\x12\x1e.tidegate.v1.GetProfileRequest\x1a\x1f.tidegate.v1.GetProfileResponse\x12V\n" +
 	"\rFinalizeLevel\x12!.tidegate.v1.FinalizeLevelRequest\x1a\".tidegate.v1.FinalizeLevelResponse\x12A\n" +
 	"\x06Freeze\x12\x1a.tidegate.v1.FreezeRequest\x1a\x1b.tidegate.v1.FreezeResponse\x12G\n" +
 	"\bUnfreeze\x12\x1c.tidegate.v1.UnfreezeRequest\x1a\x1d.tidegate.v1.UnfreezeResponse\x12e\n" +
@@ -2058,7 +2164,7 @@ func file_tidegate_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_tidegate_v1_cluster_proto_rawDescData
 }
 
-var file_tidegate_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_tidegate_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_tidegate_v1_cluster_proto_goTypes = []any{
 	(*Node)(nil),                       // 0: tidegate.v1.Node
 	(*StatusRequest)(nil),              // 1: tidegate.v1.StatusRequest
@@ -2071,87 +2177,91 @@ var file_tidegate_v1_cluster_proto_goTypes = []any{
 	(*TransferLeaderResponse)(nil),     // 8: tidegate.v1.TransferLeaderResponse
 	(*BackupRequest)(nil),              // 9: tidegate.v1.BackupRequest
 	(*BackupResponse)(nil),             // 10: tidegate.v1.BackupResponse
-	(*FinalizeLevelRequest)(nil),       // 11: tidegate.v1.FinalizeLevelRequest
-	(*FinalizeLevelResponse)(nil),      // 12: tidegate.v1.FinalizeLevelResponse
-	(*Quarantine)(nil),                 // 13: tidegate.v1.Quarantine
-	(*FreezeRequest)(nil),              // 14: tidegate.v1.FreezeRequest
-	(*FreezeResponse)(nil),             // 15: tidegate.v1.FreezeResponse
-	(*UnfreezeRequest)(nil),            // 16: tidegate.v1.UnfreezeRequest
-	(*UnfreezeResponse)(nil),           // 17: tidegate.v1.UnfreezeResponse
-	(*QuarantineDetectorRequest)(nil),  // 18: tidegate.v1.QuarantineDetectorRequest
-	(*QuarantineDetectorResponse)(nil), // 19: tidegate.v1.QuarantineDetectorResponse
-	(*ReleaseDetectorRequest)(nil),     // 20: tidegate.v1.ReleaseDetectorRequest
-	(*ReleaseDetectorResponse)(nil),    // 21: tidegate.v1.ReleaseDetectorResponse
-	(*ListDetectorsRequest)(nil),       // 22: tidegate.v1.ListDetectorsRequest
-	(*ListDetectorsResponse)(nil),      // 23: tidegate.v1.ListDetectorsResponse
-	(*DetectorStatus)(nil),             // 24: tidegate.v1.DetectorStatus
-	(*durationpb.Duration)(nil),        // 25: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),      // 26: google.protobuf.Timestamp
-	(*SpeakerOut)(nil),                 // 27: tidegate.v1.SpeakerOut
-	(*ReadInfo)(nil),                   // 28: tidegate.v1.ReadInfo
-	(*Freeze)(nil),                     // 29: tidegate.v1.Freeze
-	(*DetectionSummary)(nil),           // 30: tidegate.v1.DetectionSummary
-	(*Carrier)(nil),                    // 31: tidegate.v1.Carrier
-	(*Qualification)(nil),              // 32: tidegate.v1.Qualification
-	(*Advice)(nil),                     // 33: tidegate.v1.Advice
-	(*WriteInfo)(nil),                  // 34: tidegate.v1.WriteInfo
+	(*GetProfileRequest)(nil),          // 11: tidegate.v1.GetProfileRequest
+	(*GetProfileResponse)(nil),         // 12: tidegate.v1.GetProfileResponse
+	(*FinalizeLevelRequest)(nil),       // 13: tidegate.v1.FinalizeLevelRequest
+	(*FinalizeLevelResponse)(nil),      // 14: tidegate.v1.FinalizeLevelResponse
+	(*Quarantine)(nil),                 // 15: tidegate.v1.Quarantine
+	(*FreezeRequest)(nil),              // 16: tidegate.v1.FreezeRequest
+	(*FreezeResponse)(nil),             // 17: tidegate.v1.FreezeResponse
+	(*UnfreezeRequest)(nil),            // 18: tidegate.v1.UnfreezeRequest
+	(*UnfreezeResponse)(nil),           // 19: tidegate.v1.UnfreezeResponse
+	(*QuarantineDetectorRequest)(nil),  // 20: tidegate.v1.QuarantineDetectorRequest
+	(*QuarantineDetectorResponse)(nil), // 21: tidegate.v1.QuarantineDetectorResponse
+	(*ReleaseDetectorRequest)(nil),     // 22: tidegate.v1.ReleaseDetectorRequest
+	(*ReleaseDetectorResponse)(nil),    // 23: tidegate.v1.ReleaseDetectorResponse
+	(*ListDetectorsRequest)(nil),       // 24: tidegate.v1.ListDetectorsRequest
+	(*ListDetectorsResponse)(nil),      // 25: tidegate.v1.ListDetectorsResponse
+	(*DetectorStatus)(nil),             // 26: tidegate.v1.DetectorStatus
+	(*durationpb.Duration)(nil),        // 27: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),      // 28: google.protobuf.Timestamp
+	(*SpeakerOut)(nil),                 // 29: tidegate.v1.SpeakerOut
+	(*ReadInfo)(nil),                   // 30: tidegate.v1.ReadInfo
+	(*Freeze)(nil),                     // 31: tidegate.v1.Freeze
+	(*DetectionSummary)(nil),           // 32: tidegate.v1.DetectionSummary
+	(*Carrier)(nil),                    // 33: tidegate.v1.Carrier
+	(*Qualification)(nil),              // 34: tidegate.v1.Qualification
+	(*Advice)(nil),                     // 35: tidegate.v1.Advice
+	(*WriteInfo)(nil),                  // 36: tidegate.v1.WriteInfo
 }
 var file_tidegate_v1_cluster_proto_depIdxs = []int32{
-	25, // 0: tidegate.v1.Node.since_leader_contact:type_name -> google.protobuf.Duration
-	25, // 1: tidegate.v1.Node.lease_remaining:type_name -> google.protobuf.Duration
-	26, // 2: tidegate.v1.Node.started:type_name -> google.protobuf.Timestamp
-	27, // 3: tidegate.v1.Node.out:type_name -> tidegate.v1.SpeakerOut
-	26, // 4: tidegate.v1.Node.certificate_ends:type_name -> google.protobuf.Timestamp
+	27, // 0: tidegate.v1.Node.since_leader_contact:type_name -> google.protobuf.Duration
+	27, // 1: tidegate.v1.Node.lease_remaining:type_name -> google.protobuf.Duration
+	28, // 2: tidegate.v1.Node.started:type_name -> google.protobuf.Timestamp
+	29, // 3: tidegate.v1.Node.out:type_name -> tidegate.v1.SpeakerOut
+	28, // 4: tidegate.v1.Node.certificate_ends:type_name -> google.protobuf.Timestamp
 	0,  // 5: tidegate.v1.StatusResponse.nodes:type_name -> tidegate.v1.Node
-	28, // 6: tidegate.v1.StatusResponse.read:type_name -> tidegate.v1.ReadInfo
-	29, // 7: tidegate.v1.StatusResponse.freeze:type_name -> tidegate.v1.Freeze
-	13, // 8: tidegate.v1.StatusResponse.quarantines:type_name -> tidegate.v1.Quarantine
-	30, // 9: tidegate.v1.StatusResponse.detection:type_name -> tidegate.v1.DetectionSummary
-	31, // 10: tidegate.v1.StatusResponse.still_carried:type_name -> tidegate.v1.Carrier
-	32, // 11: tidegate.v1.StatusResponse.qualifications:type_name -> tidegate.v1.Qualification
-	33, // 12: tidegate.v1.StatusResponse.advice:type_name -> tidegate.v1.Advice
-	34, // 13: tidegate.v1.JoinResponse.write:type_name -> tidegate.v1.WriteInfo
-	34, // 14: tidegate.v1.RemoveResponse.write:type_name -> tidegate.v1.WriteInfo
-	26, // 15: tidegate.v1.RemoveResponse.silent_at_latest:type_name -> google.protobuf.Timestamp
-	34, // 16: tidegate.v1.TransferLeaderResponse.write:type_name -> tidegate.v1.WriteInfo
-	34, // 17: tidegate.v1.FinalizeLevelResponse.write:type_name -> tidegate.v1.WriteInfo
-	33, // 18: tidegate.v1.FinalizeLevelResponse.advice:type_name -> tidegate.v1.Advice
-	26, // 19: tidegate.v1.Quarantine.since:type_name -> google.protobuf.Timestamp
-	26, // 20: tidegate.v1.Quarantine.until:type_name -> google.protobuf.Timestamp
-	25, // 21: tidegate.v1.FreezeRequest.duration:type_name -> google.protobuf.Duration
-	29, // 22: tidegate.v1.FreezeResponse.freeze:type_name -> tidegate.v1.Freeze
-	34, // 23: tidegate.v1.FreezeResponse.write:type_name -> tidegate.v1.WriteInfo
-	34, // 24: tidegate.v1.UnfreezeResponse.write:type_name -> tidegate.v1.WriteInfo
-	25, // 25: tidegate.v1.QuarantineDetectorRequest.duration:type_name -> google.protobuf.Duration
-	34, // 26: tidegate.v1.QuarantineDetectorResponse.write:type_name -> tidegate.v1.WriteInfo
-	34, // 27: tidegate.v1.ReleaseDetectorResponse.write:type_name -> tidegate.v1.WriteInfo
-	24, // 28: tidegate.v1.ListDetectorsResponse.detectors:type_name -> tidegate.v1.DetectorStatus
-	28, // 29: tidegate.v1.ListDetectorsResponse.read:type_name -> tidegate.v1.ReadInfo
-	13, // 30: tidegate.v1.DetectorStatus.quarantine:type_name -> tidegate.v1.Quarantine
+	30, // 6: tidegate.v1.StatusResponse.read:type_name -> tidegate.v1.ReadInfo
+	31, // 7: tidegate.v1.StatusResponse.freeze:type_name -> tidegate.v1.Freeze
+	15, // 8: tidegate.v1.StatusResponse.quarantines:type_name -> tidegate.v1.Quarantine
+	32, // 9: tidegate.v1.StatusResponse.detection:type_name -> tidegate.v1.DetectionSummary
+	33, // 10: tidegate.v1.StatusResponse.still_carried:type_name -> tidegate.v1.Carrier
+	34, // 11: tidegate.v1.StatusResponse.qualifications:type_name -> tidegate.v1.Qualification
+	35, // 12: tidegate.v1.StatusResponse.advice:type_name -> tidegate.v1.Advice
+	36, // 13: tidegate.v1.JoinResponse.write:type_name -> tidegate.v1.WriteInfo
+	36, // 14: tidegate.v1.RemoveResponse.write:type_name -> tidegate.v1.WriteInfo
+	28, // 15: tidegate.v1.RemoveResponse.silent_at_latest:type_name -> google.protobuf.Timestamp
+	36, // 16: tidegate.v1.TransferLeaderResponse.write:type_name -> tidegate.v1.WriteInfo
+	36, // 17: tidegate.v1.FinalizeLevelResponse.write:type_name -> tidegate.v1.WriteInfo
+	35, // 18: tidegate.v1.FinalizeLevelResponse.advice:type_name -> tidegate.v1.Advice
+	28, // 19: tidegate.v1.Quarantine.since:type_name -> google.protobuf.Timestamp
+	28, // 20: tidegate.v1.Quarantine.until:type_name -> google.protobuf.Timestamp
+	27, // 21: tidegate.v1.FreezeRequest.duration:type_name -> google.protobuf.Duration
+	31, // 22: tidegate.v1.FreezeResponse.freeze:type_name -> tidegate.v1.Freeze
+	36, // 23: tidegate.v1.FreezeResponse.write:type_name -> tidegate.v1.WriteInfo
+	36, // 24: tidegate.v1.UnfreezeResponse.write:type_name -> tidegate.v1.WriteInfo
+	27, // 25: tidegate.v1.QuarantineDetectorRequest.duration:type_name -> google.protobuf.Duration
+	36, // 26: tidegate.v1.QuarantineDetectorResponse.write:type_name -> tidegate.v1.WriteInfo
+	36, // 27: tidegate.v1.ReleaseDetectorResponse.write:type_name -> tidegate.v1.WriteInfo
+	26, // 28: tidegate.v1.ListDetectorsResponse.detectors:type_name -> tidegate.v1.DetectorStatus
+	30, // 29: tidegate.v1.ListDetectorsResponse.read:type_name -> tidegate.v1.ReadInfo
+	15, // 30: tidegate.v1.DetectorStatus.quarantine:type_name -> tidegate.v1.Quarantine
 	1,  // 31: tidegate.v1.ClusterService.Status:input_type -> tidegate.v1.StatusRequest
 	3,  // 32: tidegate.v1.ClusterService.Join:input_type -> tidegate.v1.JoinRequest
 	5,  // 33: tidegate.v1.ClusterService.Remove:input_type -> tidegate.v1.RemoveRequest
 	7,  // 34: tidegate.v1.ClusterService.TransferLeader:input_type -> tidegate.v1.TransferLeaderRequest
 	9,  // 35: tidegate.v1.ClusterService.Backup:input_type -> tidegate.v1.BackupRequest
-	11, // 36: tidegate.v1.ClusterService.FinalizeLevel:input_type -> tidegate.v1.FinalizeLevelRequest
-	14, // 37: tidegate.v1.ClusterService.Freeze:input_type -> tidegate.v1.FreezeRequest
-	16, // 38: tidegate.v1.ClusterService.Unfreeze:input_type -> tidegate.v1.UnfreezeRequest
-	18, // 39: tidegate.v1.ClusterService.QuarantineDetector:input_type -> tidegate.v1.QuarantineDetectorRequest
-	20, // 40: tidegate.v1.ClusterService.ReleaseDetector:input_type -> tidegate.v1.ReleaseDetectorRequest
-	22, // 41: tidegate.v1.ClusterService.ListDetectors:input_type -> tidegate.v1.ListDetectorsRequest
-	2,  // 42: tidegate.v1.ClusterService.Status:output_type -> tidegate.v1.StatusResponse
-	4,  // 43: tidegate.v1.ClusterService.Join:output_type -> tidegate.v1.JoinResponse
-	6,  // 44: tidegate.v1.ClusterService.Remove:output_type -> tidegate.v1.RemoveResponse
-	8,  // 45: tidegate.v1.ClusterService.TransferLeader:output_type -> tidegate.v1.TransferLeaderResponse
-	10, // 46: tidegate.v1.ClusterService.Backup:output_type -> tidegate.v1.BackupResponse
-	12, // 47: tidegate.v1.ClusterService.FinalizeLevel:output_type -> tidegate.v1.FinalizeLevelResponse
-	15, // 48: tidegate.v1.ClusterService.Freeze:output_type -> tidegate.v1.FreezeResponse
-	17, // 49: tidegate.v1.ClusterService.Unfreeze:output_type -> tidegate.v1.UnfreezeResponse
-	19, // 50: tidegate.v1.ClusterService.QuarantineDetector:output_type -> tidegate.v1.QuarantineDetectorResponse
-	21, // 51: tidegate.v1.ClusterService.ReleaseDetector:output_type -> tidegate.v1.ReleaseDetectorResponse
-	23, // 52: tidegate.v1.ClusterService.ListDetectors:output_type -> tidegate.v1.ListDetectorsResponse
-	42, // [42:53] is the sub-list for method output_type
-	31, // [31:42] is the sub-list for method input_type
+	11, // 36: tidegate.v1.ClusterService.GetProfile:input_type -> tidegate.v1.GetProfileRequest
+	13, // 37: tidegate.v1.ClusterService.FinalizeLevel:input_type -> tidegate.v1.FinalizeLevelRequest
+	16, // 38: tidegate.v1.ClusterService.Freeze:input_type -> tidegate.v1.FreezeRequest
+	18, // 39: tidegate.v1.ClusterService.Unfreeze:input_type -> tidegate.v1.UnfreezeRequest
+	20, // 40: tidegate.v1.ClusterService.QuarantineDetector:input_type -> tidegate.v1.QuarantineDetectorRequest
+	22, // 41: tidegate.v1.ClusterService.ReleaseDetector:input_type -> tidegate.v1.ReleaseDetectorRequest
+	24, // 42: tidegate.v1.ClusterService.ListDetectors:input_type -> tidegate.v1.ListDetectorsRequest
+	2,  // 43: tidegate.v1.ClusterService.Status:output_type -> tidegate.v1.StatusResponse
+	4,  // 44: tidegate.v1.ClusterService.Join:output_type -> tidegate.v1.JoinResponse
+	6,  // 45: tidegate.v1.ClusterService.Remove:output_type -> tidegate.v1.RemoveResponse
+	8,  // 46: tidegate.v1.ClusterService.TransferLeader:output_type -> tidegate.v1.TransferLeaderResponse
+	10, // 47: tidegate.v1.ClusterService.Backup:output_type -> tidegate.v1.BackupResponse
+	12, // 48: tidegate.v1.ClusterService.GetProfile:output_type -> tidegate.v1.GetProfileResponse
+	14, // 49: tidegate.v1.ClusterService.FinalizeLevel:output_type -> tidegate.v1.FinalizeLevelResponse
+	17, // 50: tidegate.v1.ClusterService.Freeze:output_type -> tidegate.v1.FreezeResponse
+	19, // 51: tidegate.v1.ClusterService.Unfreeze:output_type -> tidegate.v1.UnfreezeResponse
+	21, // 52: tidegate.v1.ClusterService.QuarantineDetector:output_type -> tidegate.v1.QuarantineDetectorResponse
+	23, // 53: tidegate.v1.ClusterService.ReleaseDetector:output_type -> tidegate.v1.ReleaseDetectorResponse
+	25, // 54: tidegate.v1.ClusterService.ListDetectors:output_type -> tidegate.v1.ListDetectorsResponse
+	43, // [43:55] is the sub-list for method output_type
+	31, // [31:43] is the sub-list for method input_type
 	31, // [31:31] is the sub-list for extension type_name
 	31, // [31:31] is the sub-list for extension extendee
 	0,  // [0:31] is the sub-list for field type_name
@@ -2172,7 +2282,7 @@ func file_tidegate_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidegate_v1_cluster_proto_rawDesc), len(file_tidegate_v1_cluster_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   25,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -24,6 +24,7 @@ const (
 	ClusterService_Remove_FullMethodName             = "/tidegate.v1.ClusterService/Remove"
 	ClusterService_TransferLeader_FullMethodName     = "/tidegate.v1.ClusterService/TransferLeader"
 	ClusterService_Backup_FullMethodName             = "/tidegate.v1.ClusterService/Backup"
+	ClusterService_GetProfile_FullMethodName         = "/tidegate.v1.ClusterService/GetProfile"
 	ClusterService_FinalizeLevel_FullMethodName      = "/tidegate.v1.ClusterService/FinalizeLevel"
 	ClusterService_Freeze_FullMethodName             = "/tidegate.v1.ClusterService/Freeze"
 	ClusterService_Unfreeze_FullMethodName           = "/tidegate.v1.ClusterService/Unfreeze"
@@ -47,6 +48,8 @@ type ClusterServiceClient interface {
 	TransferLeader(ctx context.Context, in *TransferLeaderRequest, opts ...grpc.CallOption) (*TransferLeaderResponse, error)
 	// Backup sends the state of the node that is asked, as a file in parts. Secrets are not in it.
 	Backup(ctx context.Context, in *BackupRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[BackupResponse], error)
+	// GetProfile returns a profile of the process of the node that is asked.
+	GetProfile(ctx context.Context, in *GetProfileRequest, opts ...grpc.CallOption) (*GetProfileResponse, error)
 	// FinalizeLevel raises the cluster to the newest level that all of its nodes know.
 	FinalizeLevel(ctx context.Context, in *FinalizeLevelRequest, opts ...grpc.CallOption) (*FinalizeLevelResponse, error)
 	// Freeze stops policies: they start, escalate and revive no mitigation. Active ones stay, end and are withdrawn as usual,
@@ -129,6 +132,16 @@ func (c *clusterServiceClient) Backup(ctx context.Context, in *BackupRequest, op
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type ClusterService_BackupClient = grpc.ServerStreamingClient[BackupResponse]
 
+func (c *clusterServiceClient) GetProfile(ctx context.Context, in *GetProfileRequest, opts ...grpc.CallOption) (*GetProfileResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetProfileResponse)
+	err := c.cc.Invoke(ctx, ClusterService_GetProfile_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *clusterServiceClient) FinalizeLevel(ctx context.Context, in *FinalizeLevelRequest, opts ...grpc.CallOption) (*FinalizeLevelResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(FinalizeLevelResponse)
@@ -204,6 +217,8 @@ type ClusterServiceServer interface {
 	TransferLeader(context.Context, *TransferLeaderRequest) (*TransferLeaderResponse, error)
 	// Backup sends the state of the node that is asked, as a file in parts. Secrets are not in it.
 	Backup(*BackupRequest, grpc.ServerStreamingServer[BackupResponse]) error
+	// GetProfile returns a profile of the process of the node that is asked.
+	GetProfile(context.Context, *GetProfileRequest) (*GetProfileResponse, error)
 	// FinalizeLevel raises the cluster to the newest level that all of its nodes know.
 	FinalizeLevel(context.Context, *FinalizeLevelRequest) (*FinalizeLevelResponse, error)
 	// Freeze stops policies: they start, escalate and revive no mitigation. Active ones stay, end and are withdrawn as usual,
@@ -241,6 +256,9 @@ func (UnimplementedClusterServiceServer) TransferLeader(context.Context, *Transf
 }
 func (UnimplementedClusterServiceServer) Backup(*BackupRequest, grpc.ServerStreamingServer[BackupResponse]) error {
 	return status.Error(codes.Unimplemented, "method Backup not implemented")
+}
+func (UnimplementedClusterServiceServer) GetProfile(context.Context, *GetProfileRequest) (*GetProfileResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetProfile not implemented")
 }
 func (UnimplementedClusterServiceServer) FinalizeLevel(context.Context, *FinalizeLevelRequest) (*FinalizeLevelResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method FinalizeLevel not implemented")
@@ -363,6 +381,24 @@ func _ClusterService_Backup_Handler(srv interface{}, stream grpc.ServerStream) e
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type ClusterService_BackupServer = grpc.ServerStreamingServer[BackupResponse]
+
+func _ClusterService_GetProfile_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetProfileRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServiceServer).GetProfile(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ClusterService_GetProfile_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServiceServer).GetProfile(ctx, req.(*GetProfileRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
 
 func _ClusterService_FinalizeLevel_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(FinalizeLevelRequest)
@@ -494,6 +530,10 @@ var ClusterService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "TransferLeader",
 			Handler:    _ClusterService_TransferLeader_Handler,
+		},
+		{
+			MethodName: "GetProfile",
+			Handler:    _ClusterService_GetProfile_Handler,
 		},
 		{
 			MethodName: "FinalizeLevel",

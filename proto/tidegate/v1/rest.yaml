@@ -75,6 +75,7 @@ http:
     - {selector: tidegate.v1.ClusterService.Remove, post: "/v1/cluster/members/{name}:remove", body: "*"}
     - {selector: tidegate.v1.ClusterService.TransferLeader, post: "/v1/cluster:transfer", body: "*"}
     - {selector: tidegate.v1.ClusterService.Backup, get: "/v1/cluster:backup"}
+    - {selector: tidegate.v1.ClusterService.GetProfile, get: "/v1/cluster:profile"}
     - {selector: tidegate.v1.ClusterService.FinalizeLevel, post: "/v1/cluster:finalize", body: "*"}
     - {selector: tidegate.v1.ClusterService.ListDetectors, get: "/v1/detectors"}
     - {selector: tidegate.v1.ClusterService.QuarantineDetector, post: "/v1/detectors/{detector}:quarantine", body: "*"}
