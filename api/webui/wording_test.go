@@ -43,3 +43,9 @@ func TestCircuitPageNamesNoCommandForItsButton(t *testing.T) {
 		t.Errorf("button = %v, advice = %q; want a button, and advice without a command", v.Step(), v.Advice())
 	}
 }
+
+func TestPreviewWarnsOfTakingTargetOffline(t *testing.T) {
+	s := newSite(t)
+	s.checkPage("operator/olga", "/start?target=203.0.113.9&do=discard", "All traffic to 203.0.113.9 is discarded")
+	s.checkPage("operator/olga", "/start?target=203.0.113.9&do=discard&match=proto+udp", "!All traffic to")
+}

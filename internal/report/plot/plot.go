@@ -156,7 +156,7 @@ func svgPaths(values []float64, top float64) (area, line string) {
 		case 1:
 			y := 100 - 100*min(1, values[from]/top)
 			fmt.Fprintf(&run, "%d,%.0f ", from+1, y)
-			if from == len(values)-1 {
+			if from > 0 && from == len(values)-1 {
 				run.Reset()
 				fmt.Fprintf(&run, "%d,%.0f %d,%.0f ", from-1, y, from, y)
 				from--

@@ -84,3 +84,9 @@ func TestPlotMarksStepsWithoutData(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyValueIsDrawnInsideThePlot(t *testing.T) {
+	if _, line := svgPaths([]float64{1}, 2); line != "M0,50 1,50 " {
+		t.Errorf("line = %q, want one from x = 0 to x = 1", line)
+	}
+}
