@@ -14,8 +14,7 @@ import (
 )
 
 const (
-	// recordSize is the memory in bytes of one record, including its entries in the segment's
-	// indexes (the fields buckets, tags and hosts).
+	// recordSize is the memory in bytes of one record, including its entry in the segment's index.
 	recordSize = 108
 	// retention is how long the ring keeps records, unless its preferredAge is longer.
 	retention = 12 * time.Hour
@@ -24,6 +23,8 @@ const (
 	// maxMergeWidth is the maximum number of segments that are downsampled into one. Merging eight
 	// at a time reads each record about once in total, whereas merging two reads it twice.
 	maxMergeWidth = 8
+	// maxSegmentSize is the largest number of records after which a segment is complete.
+	maxSegmentSize = 4096
 	// minSegments is the minimum capacity of a ring, in segments. A ring of this size merges only
 	// two segments at a time.
 	minSegments = 64
@@ -93,24 +94,8 @@ func (r *record) estimatedTraffic() trafficSum {
 type segment struct {
 	first, last int64 // Unix milliseconds
 	records     []record
-	// buckets holds, for each record, the hash bucket of its destination network. A query for a few
-	// destinations scans this slice instead of the records.
-	buckets []uint16
-	// tags holds the low byte of each record's bucket number, because bytes.IndexByte can search
-	// single bytes with vector instructions.
-	tags []uint8
-	// hosts holds the last octet of each record's destination address. It narrows a search further,
-	// because the links of many customers share one network.
-	hosts []uint8
-}
-
-// appendToIndex adds the destination of the next record to the segment's indexes (the fields
-// buckets, tags and hosts).
-func (s *segment) appendToIndex(destination *[16]byte) {
-	bucket := bucketOf(destination)
-	s.buckets = append(s.buckets, bucket)
-	s.tags = append(s.tags, uint8(bucket))
-	s.hosts = append(s.hosts, destination[15])
+	// index is nil until the segment is complete.
+	index *segmentIndex
 }
 
 func bucketOf(destination *[16]byte) uint16 {
@@ -140,12 +125,13 @@ type ring struct {
 	noReaders    bool
 	freeSegments []segment // unused segments, kept for reuse
 	sizes        []float64 // scratch space for downsampleSegments
+	buckets      []uint16  // scratch space for downsampleSegments and newIndex
 }
 
 // newRing returns a ring that uses about the given number of bytes.
 func newRing(minutes int, bytes int64, s *servicePortSet, now time.Time) *ring {
 	records := int(bytes / recordSize)
-	size := min(max(records/minSegments, 16), 4096)
+	size := min(max(records/minSegments, 16), maxSegmentSize)
 	return &ring{
 		preferredAge: time.Duration(minutes) * time.Minute, segmentSize: size, maxSegments: max(records/size, minSegments),
 		services: s, since: now, now: now, random: rand.New(rand.NewPCG(uint64(now.UnixNano()), 1)),
@@ -200,10 +186,13 @@ func (r *ring) add(records []record) {
 		for i := range fitting {
 			fitting[i].at = now
 			fitting[i].effectiveRate = fitting[i].rate * uint32(fitting[i].weight)
-			s.appendToIndex(&fitting[i].destination)
 		}
 		s.last = now
 		s.records = append(s.records, fitting...)
+		s.index = nil // The last segment may be a downsampled one that had room left.
+		if len(s.records) == r.segmentSize {
+			s.index = r.newIndex(s.records)
+		}
 		records = records[len(fitting):]
 	}
 }
@@ -220,14 +209,11 @@ func (r *ring) segmentLimit() int {
 
 func (r *ring) newSegment(first int64) segment {
 	if len(r.freeSegments) == 0 {
-		return segment{
-			first: first, records: make([]record, 0, r.segmentSize),
-			buckets: make([]uint16, 0, r.segmentSize), tags: make([]uint8, 0, r.segmentSize), hosts: make([]uint8, 0, r.segmentSize),
-		}
+		return segment{first: first, records: make([]record, 0, r.segmentSize)}
 	}
 	old := r.freeSegments[0]
 	r.freeSegments = slices.Delete(r.freeSegments, 0, 1)
-	return segment{first: first, records: old.records[:0], buckets: old.buckets[:0], tags: old.tags[:0], hosts: old.hosts[:0]}
+	return segment{first: first, records: old.records[:0]}
 }
 
 // mergeOldSegments frees space by downsampling a run of adjacent segments into one. It picks the
@@ -262,6 +248,7 @@ func (r *ring) mergeOldSegments() {
 func (r *ring) downsampleSegments(old []segment) segment {
 	var volumes [numBuckets]float32
 	sizes := r.sizes[:0]
+	buckets := r.buckets[:0]
 	for _, s := range old {
 		for i := range s.records {
 			v := s.records[i].volume()
@@ -271,23 +258,23 @@ func (r *ring) downsampleSegments(old []segment) segment {
 				v *= 1000
 			}
 			sizes = append(sizes, v)
-			volumes[s.buckets[i]] += float32(v)
+			bucket := bucketOf(&s.records[i].destination)
+			buckets = append(buckets, bucket)
+			volumes[bucket] += float32(v)
 		}
 	}
 	r.sizes = sizes
-	next := 0
-	for _, s := range old {
-		for _, b := range s.buckets {
-			sizes[next] /= math.Sqrt(float64(volumes[b]))
-			next++
-		}
+	r.buckets = buckets
+	for i, b := range buckets {
+		sizes[i] /= math.Sqrt(float64(volumes[b]))
 	}
 	limit := samplingThreshold(sizes, float64(r.segmentSize)-2*math.Sqrt(float64(r.segmentSize)))
 	out := r.newSegment(old[0].first)
 	out.last = old[len(old)-1].last
-	next = 0
+	next := 0
 	for _, s := range old {
-		for i, b := range s.buckets {
+		for i := range s.records {
+			b := buckets[next]
 			chance := min(1, sizes[next]/limit)
 			next++
 			if r.random.Float64() >= chance {
@@ -299,9 +286,9 @@ func (r *ring) downsampleSegments(old []segment) segment {
 			rec.weight /= float32(chance)
 			rec.effectiveRate = max(rec.effectiveRate, 2, uint32(min(limit*math.Sqrt(float64(volumes[b]))/fullPacket, math.MaxUint32)))
 			out.records = append(out.records, rec)
-			out.appendToIndex(&rec.destination)
 		}
 	}
+	out.index = r.newIndex(out.records)
 	return out
 }
 

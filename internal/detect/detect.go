@@ -85,6 +85,7 @@ type Detector struct {
 	foreignAnomalies int
 
 	zones          []*zone
+	zoneCache      zoneCache
 	samplesPerZone int
 	anomalies      int
 	// orphanedEnds holds the final updates of attacks whose targets have left the inventory.
@@ -251,6 +252,7 @@ func (d *Detector) limitMemory() {
 	for _, s := range d.customerStates {
 		s.zones = slices.DeleteFunc(s.zones, quiet)
 	}
+	clear(d.zoneCache[:])
 	d.zones = slices.DeleteFunc(d.zones, func(z *zone) bool {
 		if quiet(z) {
 			delete(d.zonesByPrefix, z.prefix)

@@ -61,6 +61,9 @@ func (d *Detector) routeOf(s *sample) sampleRoute {
 		s.link = owner.link
 		return sampleRoute{owner: owner, zone: owner.zones[0], sender: sender}
 	}
+	if cached := d.zoneCache.find(&s.Dst); cached != nil {
+		return sampleRoute{owner: cached.owner, zone: cached.zone, sender: sender}
+	}
 	if owner, known := d.allocations.Lookup(s.destination()); known {
 		return sampleRoute{owner: owner, zone: d.findZone(owner, s.destination()), sender: sender}
 	}
@@ -92,6 +95,7 @@ func (d *Detector) addInboundSample(r sampleRoute, s *sample) {
 	}
 	if len(z.fresh) == 0 {
 		r.owner.lastSeen = d.now
+		d.cacheZone(z, &s.Dst)
 	}
 	z.exporters.add(s.exporter)
 	z.fresh = append(z.fresh, *s)

@@ -237,6 +237,7 @@ func (d *Detector) watchedSince(prefix netip.Prefix) float64 {
 func (d *Detector) reassignZones() {
 	old := d.zones
 	d.zones = nil
+	clear(d.zoneCache[:])
 	d.zonesByPrefix = make(map[netip.Prefix]*zone, len(old))
 	var divided []*zone
 	for _, z := range old {

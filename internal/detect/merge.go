@@ -49,6 +49,7 @@ func (d *Detector) Merge(file string) (customers int, err error) {
 	own.Shared = nil
 	d.customerStates = nil
 	d.zones = nil
+	clear(d.zoneCache[:])
 	d.transits = nil
 	d.restore(own)
 	d.handover.deferred = slices.DeleteFunc(d.handover.deferred, func(id string) bool { return taken[id] })

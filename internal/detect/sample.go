@@ -159,7 +159,7 @@ func (s *sample) classify(declared []flowspec.Match) {
 	size := trafficClass(min((int(s.Length)+800)/1000, 2))
 	flags := uint16(s.TCPFlags)
 	switch {
-	case !isEstablished(s.Protocol, s.TCPFlags) && s.isSuspect() && !s.matches(declared):
+	case s.isSuspect() && !s.matches(declared):
 		s.class = classUnwanted
 	case s.Protocol != tcp && s.Protocol != udp:
 		s.class = classOther
@@ -198,7 +198,12 @@ func hasRealisticPSHShare(samples []*sample) bool {
 	return pushed > 0 && !signature.LacksPSHFlag(pushed/all, sampled)
 }
 
+// isSuspect is like signature.IsSuspectPacket, but dismisses most samples without converting them.
 func (s *sample) isSuspect() bool {
+	const udp = 17
+	if isEstablished(s.Protocol, s.TCPFlags) || (s.Protocol == udp && !signature.IsAmplifierPort(s.SrcPort)) {
+		return false
+	}
 	expanded := s.toSignatureSample()
 	return signature.IsSuspectPacket(&expanded)
 }

@@ -2,7 +2,6 @@ package signature
 
 import (
 	"math"
-	"math/bits"
 	"net/netip"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
@@ -316,62 +315,4 @@ func (b *baseline) sparesServices(matches ...flowspec.Match) bool {
 		}
 	}
 	return true
-}
-
-// computeExcess determines how much of each current sample's rate exceeds the baseline, and returns
-// the samples that have any excess. It stores that rate in the field excess, and its share of the
-// total excess in the field gain. It compares the current and the baseline traffic by service and
-// packet size class. Growth counts as excess only if it exceeds ordinary fluctuation by
-// growthStandardErrors.
-func computeExcess(current, usual []*annotatedSample) []*annotatedSample {
-	type key struct {
-		*service
-		size int // size class; 0 for all sizes together
-	}
-	type cell struct{ now, before, variance float64 }
-	cells := map[key]*cell{}
-	cellsOf := func(p *annotatedSample) (out [2]*cell) {
-		for i, k := range [2]key{{p.service, 0}, {p.service, bits.Len32(p.Length) + int(p.Length/sizeClassWidth)}} {
-			out[i] = cells[k]
-			if out[i] == nil {
-				out[i] = &cell{}
-				cells[k] = out[i]
-			}
-		}
-		return out
-	}
-	for _, p := range usual {
-		if !p.assumed {
-			for _, c := range cellsOf(p) {
-				c.before += p.rate.Packets
-			}
-		}
-	}
-	for _, p := range current {
-		for _, c := range cellsOf(p) {
-			c.now += p.rate.Packets
-			c.variance += p.rate.Packets * p.rate.Packets / float64(p.Count)
-		}
-	}
-	grew := func(c *cell, factor float64) bool {
-		return c.now > factor*c.before+growthStandardErrors*math.Sqrt(c.variance)
-	}
-	var total Rate
-	out := filterSamples(current, func(p *annotatedSample) bool {
-		c := cellsOf(p)
-		whole, sized := c[0], c[1]
-		p.excess = Rate{}
-		p.gain = 0
-		sizeClassGrew := grew(sized, sizeClassGrowth) && grew(whole, 1)
-		serviceSurged := grew(whole, serviceSurgeGrowth) && sized.now > surgedSizeClassGrowth*sized.before
-		if sizeClassGrew || serviceSurged {
-			p.excess = p.rate.Times(1 - sized.before/sized.now)
-			total = total.Plus(p.excess)
-		}
-		return p.excess.Packets > 0
-	})
-	for _, p := range out {
-		p.gain = p.excess.shareOf(total)
-	}
-	return out
 }

@@ -21,6 +21,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"sync"
 
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/flow/missingfields"
@@ -473,11 +474,12 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 	imitates := d.imitatesBaseline(c, load, excess)
 	displacesSeverely := d.setDisplacement(&r, &t, excess)
 	r.Amplified = d.containsAmplification(excess)
-	planner := d.newPlanner(c.signatures)
+	// Most excess is a surge, which needs no planner.
+	planner := sync.OnceValue(func() *reliefPlanner { return d.newPlanner(c.signatures) })
 	overloadsLine := imitates || len(c.limitable) > 0
 	var relief []Proposal
 	if overloadsLine {
-		relief = d.relieveLine(*planner, c, excess, &t, imitates)
+		relief = d.relieveLine(*planner(), c, excess, &t, imitates)
 	}
 	surge, overloadsFirewall := d.findFlowSurge(excess, t)
 	switch {
@@ -487,7 +489,7 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 		if len(floods) == 0 {
 			floods = d.floodCandidates(c, surge, sumSamples(surge).rate)
 		}
-		r.Proposals = planner.proposeFlowLimit(surge, floods)
+		r.Proposals = planner().proposeFlowLimit(surge, floods)
 		r.Hostile = d.findings.floodsFirewall
 		excess = surge
 	case overloadsLine:
@@ -507,7 +509,7 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 		r.Confidence = ConfidenceDoubtful
 		r.ListOnly = true
 		r.FirewallFails = true
-		r.Proposals = planner.proposeFlowLimit(surge, d.floodCandidates(c, surge, sumSamples(surge).rate))
+		r.Proposals = planner().proposeFlowLimit(surge, d.floodCandidates(c, surge, sumSamples(surge).rate))
 		excess = surge
 	case len(c.doubtful) > 0:
 		// The traffic is new, but does no proven harm. Examples are tunnels that fit the line, a
@@ -515,15 +517,15 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 		r.Verdict = Doubtful
 		r.Confidence = ConfidenceDoubtful
 		excess = filterSamples(excess, func(p *annotatedSample) bool { return matchesAny(c.doubtful, p) })
-		prepared := planner.scoreOption(reliefOption{discards: c.doubtful})
-		noRules := planner.scoreOption(reliefOption{})
-		r.Proposals = planner.buildProposals(&prepared, &noRules)
-	case d.exceedsStatedCapacity(sumSamples(load)) && planner.line.isLoadCausedBy(&t, sumSamples(load).rate):
+		prepared := planner().scoreOption(reliefOption{discards: c.doubtful})
+		noRules := planner().scoreOption(reliefOption{})
+		r.Proposals = planner().buildProposals(&prepared, &noRules)
+	case d.exceedsStatedCapacity(sumSamples(load)) && planner().line.isLoadCausedBy(&t, sumSamples(load).rate):
 		// The overload is not confirmed as harm, so the stated capacity may be too low, as for a
 		// download on a line that was upgraded (untidy/22).
 		r.Verdict = Doubtful
 		r.Confidence = ConfidenceDoubtful
-		r.Proposals = planner.proposeRelief(d.floodCandidates(c, excess, sumSamples(load).rate))
+		r.Proposals = planner().proposeRelief(d.floodCandidates(c, excess, sumSamples(load).rate))
 	case displacesSeverely || r.Unacknowledged:
 		// A transfer that displaces the baseline traffic is only listed, because a policy for
 		// doubtful traffic would otherwise divert it. Rules are prepared for an operator only if
@@ -532,7 +534,7 @@ func (d *derivation) classifyRemainder(r Result, c excessPartition) Result {
 		r.Confidence = ConfidenceDoubtful
 		r.ListOnly = true
 		if r.Unacknowledged {
-			r.Proposals = planner.proposeRelief(d.floodCandidates(c, excess, sumSamples(load).rate))
+			r.Proposals = planner().proposeRelief(d.floodCandidates(c, excess, sumSamples(load).rate))
 		}
 	case surge != nil, r.Amplified:
 		// The new flows go to a real service, and nothing shows whether the firewall copes with

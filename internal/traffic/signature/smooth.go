@@ -34,7 +34,7 @@ func (b *baseline) smoothSamples() {
 		}
 		members[p.service] = append(members[p.service], p)
 	}
-	var out []*annotatedSample
+	out := make([]*annotatedSample, 0, len(b.samples))
 	for _, s := range services {
 		samples := members[s]
 		var kernels [noField]smoothingKernel
@@ -50,6 +50,7 @@ func (b *baseline) smoothSamples() {
 			copies = max(min(smoothedServiceSamples/len(samples), maxSmoothingCopies), 1)
 		}
 		all := make([]annotatedSample, copies*len(samples))
+		out = slices.Grow(out, len(all))
 		for i := range all {
 			p := &all[i]
 			*p = *samples[i/copies]

@@ -121,7 +121,6 @@ func (d *derivation) traitsOf(samples []*annotatedSample) trafficTraits {
 	}
 	pairs := packets * packets / 2
 	unseen := unseenPairs * packets * packets / float64(len(samples)*len(samples))
-	known := d.baseline.sourceNetworks()
 
 	// A few heavy networks must not make traffic from many other networks look like a transfer.
 	distributed := pairs > manyNetworks*(networkPairs+unseen) || isMostlyFromSmallNetworks(networks, packets)
@@ -144,7 +143,7 @@ func (d *derivation) traitsOf(samples []*annotatedSample) trafficTraits {
 	t.manySourceNetworks = pairs > MaxTransferSources*(networkPairs+unseen)
 	t.recurring = pairs < mostFlows*LowerBound(flowPairs, flowPairs*unseen)
 	t.familiar = !distributed && holdsForMajority(samples, func(p *annotatedSample) bool {
-		return known[p.sourceNetwork(knownNetworkBitsIPv4, knownNetworkBitsIPv6)]
+		return d.baseline.sourceNetworks()[p.sourceNetwork(knownNetworkBitsIPv4, knownNetworkBitsIPv6)]
 	})
 	t.suspect = !t.requested && excessShare(samples, func(p *annotatedSample) bool { return IsSuspectPacket(&p.Sample) }) > dominantShare
 	t.bulk = t.excess.HasLargePackets()
@@ -253,6 +252,9 @@ const (
 // given inbound samples. It subtracts the baseline rate of responses from the outbound rate, so
 // that the normal queries of a busy resolver do not make a flood look requested.
 func (d *derivation) requestEvidenceFor(answers []*annotatedSample) requestEvidence {
+	if len(d.outbound) == 0 && !d.BothDirections {
+		return noEvidence
+	}
 	type port struct {
 		protocol uint8
 		number   uint16
@@ -263,6 +265,9 @@ func (d *derivation) requestEvidenceFor(answers []*annotatedSample) requestEvide
 			ports[port{p.Protocol, p.SrcPort}] = true
 		}
 	}
+	if len(ports) == 0 {
+		return noEvidence
+	}
 	// Hosts answer unexpected segments with resets, so resets do not count as requests.
 	sent := sumSamples(filterSamples(d.outbound, func(p *annotatedSample) bool {
 		return p.hasPortHeader() && ports[port{p.Protocol, p.DstPort}] && p.TCPFlags&flowspec.RST == 0
@@ -272,8 +277,6 @@ func (d *derivation) requestEvidenceFor(answers []*annotatedSample) requestEvide
 	growth := sent.rate.Packets - usual.rate.Packets
 	needed := minReplyRatio * received.excess.Packets
 	switch {
-	case len(ports) == 0:
-		return noEvidence
 	case rateLowerBound(sent.rate, sent.variance).Packets-usual.rate.Packets > needed:
 		return wasRequested
 	case d.BothDirections && growth < needed/unrequestedDivisor && minReplyRatio*received.sampled >= minExpectedReplies:

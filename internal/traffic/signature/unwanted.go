@@ -37,7 +37,7 @@ func IsSuspectPacket(s *Sample) bool {
 // isAmplified reports whether the packet is a response from an amplifier whose protocol is not used
 // across the Internet, or an oversized NTP response.
 func (s *Sample) isAmplified() bool {
-	if s.Protocol != protoUDP || !s.hasPortHeader() {
+	if s.Protocol != protoUDP || !s.hasPortHeader() || !IsAmplifierPort(s.SrcPort) {
 		return false
 	}
 	switch amplifiers()[s.SrcPort] {

@@ -23,6 +23,19 @@ var amplifiers = sync.OnceValue(func() map[uint16]attack.Vector {
 	return ports
 })
 
+// amplifierPortSet has one bit for each key of amplifiers, and is faster to search.
+var amplifierPortSet = sync.OnceValue(func() *[1 << 16 / 64]uint64 {
+	var set [1 << 16 / 64]uint64
+	for port := range amplifiers() {
+		set[port/64] |= 1 << (port % 64)
+	}
+	return &set
+})
+
+// IsAmplifierPort reports whether UDP packets from the port may be the responses of an amplifier.
+// UDP packets from other ports are never suspect.
+func IsAmplifierPort(port uint16) bool { return amplifierPortSet()[port/64]&(1<<(port%64)) != 0 }
+
 // Vector returns the attack vector that a flood of such packets has.
 func (s *Sample) Vector() attack.Vector { return (&annotatedSample{Sample: *s}).vector() }
 
