@@ -25,6 +25,8 @@ type analysis struct {
 	current, outbound  sampleWindow
 	peak               peakLoad
 	campaignSignatures []flowspec.Match
+	// early is true for an analysis between two ticks; see Detector.AnalyzeEvidence.
+	early bool
 	// Caches the results of the method window, by length in seconds.
 	windows map[float64]sampleWindow
 
@@ -80,6 +82,10 @@ func (d *Detector) analyze(s *customerState) meterFeedback {
 		e.examinedAt = e.age
 	}
 	for _, attack := range s.attacks {
+		if attack.early {
+			attack.early = false
+			a.requestMeterReset(attack)
+		}
 		if attack.settingsChanged {
 			a.recheckUnderNewSettings(attack)
 		}
@@ -285,8 +291,9 @@ func (a *analysis) derivationInput(targets []netip.Prefix, link bool, attack *at
 	baseline := s.baselineOf(targets, link, maxPerZone, s.anomaly.derivationDownsampler())
 	isLearning := func(o *allocation) bool { return !a.network.isLearned(o) }
 	in := signature.Input{
-		Learning:       a.network.isBaselineTooShort(baseline) || slices.ContainsFunc(a.network.allocationsIn(targets[0]), isLearning),
-		BothDirections: s.seesBothDirections(),
+		Learning: a.network.isBaselineTooShort(baseline) || slices.ContainsFunc(a.network.allocationsIn(targets[0]), isLearning),
+		// In the short window of an early analysis, requests may be missing only because they are late.
+		BothDirections: s.seesBothDirections() && !a.early,
 		Threshold:      s.threshold,
 		Services:       s.Services,
 		Shared:         a.network.sharedServicesFor(targets),

@@ -103,6 +103,9 @@ type attackState struct {
 	// settingsChanged is true if the customer's settings have changed since the rules were derived.
 	settingsChanged bool
 	needsAnalysis   bool // true to analyze it at the next tick
+	// early is true from an early analysis until the first analysis in a tick. The meters count the
+	// attack's traffic until then, so that it can still start a campaign or pause learning.
+	early bool
 
 	// These timers hold the seconds since the attack was last analyzed, verified and given new
 	// targets, and since a signal was last superseded.

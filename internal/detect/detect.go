@@ -20,6 +20,9 @@
 //     determines.
 //  6. It adds the samples of zones that are not under attack to their baselines (zone.go).
 //
+// Between two ticks, [Detector.AnalyzeEvidence] reports a flood of unwanted traffic as soon as its
+// samples prove it (evidence.go).
+//
 // The tuning parameters are in params.go. docs/contributing/detector.md has an overview of the
 // algorithm, with its state diagrams.
 //
@@ -73,6 +76,9 @@ type Detector struct {
 	// time.
 	isTickOverdue func() bool
 	busyShare     float64 // share of the time spent in ticks
+	// lastTickSeconds is the time that the samples in buffer cover.
+	lastTickSeconds float64
+	earlyAnalyses   int // number of early analyses since the last tick
 
 	customers       []Customer
 	networkCampaign campaign
@@ -129,6 +135,8 @@ func (d *Detector) Tick(now time.Time) []AttackUpdate {
 		elapsed = min(max(now.Sub(d.now).Seconds(), shortestTick), typicalActiveTimeout)
 	}
 	d.now = now
+	d.lastTickSeconds = elapsed
+	d.earlyAnalyses = 0
 	d.applySharedServices()
 	d.applyPortReadings()
 	d.distributeSamples()

@@ -23,6 +23,7 @@ type inbox struct {
 	capacity     int
 	random       *rand.Rand
 	byHost       topdst.Counts // samples offered since the last tick
+	suspects     suspectTally
 	exporters    []exporter
 	index        map[netip.Addr]uint16
 	lastExporter uint16                    // number of the latest flow's exporter
@@ -75,6 +76,7 @@ func (in *inbox) init(seed uint64, capacity int) {
 	in.random = rand.New(rand.NewPCG(seed, 1))
 	in.index = map[netip.Addr]uint16{}
 	in.verdicts = map[string]clusterVerdict{}
+	in.suspects = suspectTally{networks: map[uint64]*suspectNetwork{}, wake: make(chan struct{}, 1)}
 }
 
 // Add queues a flow that was received at the given time for the next tick. It does not retain f,
@@ -136,6 +138,7 @@ func (d *Detector) addLocked(at time.Time, f *decode.Flow) {
 	if e.pause > s.span && at.Sub(e.resumedAt) < backlogPause {
 		s.span = e.pause
 	}
+	in.suspects.add(s)
 }
 
 // exporterIndex returns the number of the exporter with the given address, and adds the exporter if
@@ -217,6 +220,7 @@ func (in *inbox) swapSamples(buffer []sample) []sample {
 	samples := in.samples
 	in.samples = buffer[:0]
 	in.byHost.Reset()
+	in.suspects.startTick()
 	return samples
 }
 

@@ -143,6 +143,19 @@ const (
 	mostPerTick = 600 // samples; Assumed
 )
 
+// These parameters apply to early analyses, which run between two ticks.
+const (
+	// triggerVolumeTime gives the volume that makes the meters trigger within one tick. An early
+	// analysis needs as much, so that it reports no burst that the ticks would ignore.
+	triggerVolumeTime = triggerShare * (recentTime + 1) // seconds at the threshold; Derived
+	// maxEarlyAnalyses limits the time that early analyses take from the ticks. The other victims
+	// of a mass attack wait for the next tick, which analyzes them in parallel.
+	maxEarlyAnalyses = 16 // customers per tick; Assumed
+	// maxSuspectNetworks limits the memory for counting suspect samples. Floods on further networks
+	// wait for the next tick.
+	maxSuspectNetworks = 1 << 14 // networks; Assumed
+)
+
 // These parameters apply to campaigns and transit circuits.
 const (
 	// minCampaignCustomers is the number of customers that must receive unwanted traffic at the

@@ -49,6 +49,10 @@ func (d *Detector) Run(ctx context.Context, cluster Cluster, file string) error 
 			d.SetInventory(inventory)
 		case loads := <-transits:
 			d.SetTransits(loads)
+		case <-d.inbox.suspects.wake:
+			if reports := d.AnalyzeEvidence(time.Now()); len(reports) > 0 {
+				out.enqueue(reports)
+			}
 		case <-ticker.C:
 			began := time.Now()
 			d.isTickOverdue = func() bool { return time.Since(began) > analysisBudget }
@@ -135,16 +139,25 @@ func (d *Detector) acceptInventory(inventory *pb.ListTargetsResponse) bool {
 // Step runs one tick at the simulated time now, sends the resulting updates to the cluster, waits
 // for the verdicts, and returns the updates. Replays call it instead of Run and Tick.
 func (d *Detector) Step(ctx context.Context, now time.Time, cluster Cluster) ([]AttackUpdate, error) {
+	reports := d.Tick(now)
+	return reports, d.sendAndWait(ctx, cluster, reports)
+}
+
+// StepEarly is like Step, but runs AnalyzeEvidence instead of a tick.
+func (d *Detector) StepEarly(ctx context.Context, now time.Time, cluster Cluster) error {
+	return d.sendAndWait(ctx, cluster, d.AnalyzeEvidence(now))
+}
+
+func (d *Detector) sendAndWait(ctx context.Context, cluster Cluster, reports []AttackUpdate) error {
 	if d.stepSender == nil {
 		d.stepSender = newSender(d, cluster)
 	}
-	reports := d.Tick(now)
 	for batch := range slices.Chunk(reports, maxBatch) {
 		if err := d.stepSender.send(ctx, batch); err != nil {
-			return nil, err
+			return err
 		}
 	}
-	return reports, nil
+	return nil
 }
 
 // Save writes the baselines and the running attacks to file, in a format that Load can read.

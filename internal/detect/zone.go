@@ -133,10 +133,12 @@ func (z *zone) updateMeters(elapsed float64) {
 			continue
 		}
 		r := s.volume().Times(fast / elapsed)
-		if _, part := z.owner.matchingAttack(s, z.owner.link); part != nil {
+		if attack, part := z.owner.matchingAttack(s, z.owner.link); part != nil {
 			part.countSample(s, r)
 			s.dropped = true
-			continue
+			if !attack.early {
+				continue
+			}
 		}
 		z.owner.countHeldSample(s)
 		m := &z.meters[s.class]

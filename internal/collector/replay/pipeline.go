@@ -7,6 +7,7 @@
 package replay
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"net/netip"
@@ -145,7 +146,7 @@ func (p *Pipeline) processEvent(e *Event, now time.Time) error {
 	}
 	if e.Datagram == nil {
 		p.Decoder.ReadStored(now, &e.Flow)
-		return nil
+		return p.reportEvidence(now)
 	}
 	if len(e.Datagram) > 1 {
 		if p.sieve.IsRepeatedDatagram(e.From.Addr(), now, e.Datagram) {
@@ -157,7 +158,16 @@ func (p *Pipeline) processEvent(e *Event, now time.Time) error {
 	if p.samples != nil {
 		p.samples.AddDatagram(datagram)
 	}
-	return err
+	return cmp.Or(err, p.reportEvidence(now))
+}
+
+// reportEvidence lets the detector report a flood between two steps, as a live detector does.
+func (p *Pipeline) reportEvidence(now time.Time) error {
+	if !p.Detector.HasEvidence() {
+		return nil
+	}
+	p.Cluster.Advance(now)
+	return p.Detector.StepEarly(context.Background(), now, offlineConnection{p.Cluster, p.onVerdict})
 }
 
 // processFlow receives a flow from the decoder. Unless the duplicate filter drops the flow, it

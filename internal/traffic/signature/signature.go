@@ -29,6 +29,9 @@ import (
 	"github.com/tidegate/tidegate/policy/attack"
 )
 
+// MinSamples is the number of sampled excess packets that Derive needs for a classification.
+const MinSamples = minSamples
+
 // DefaultThreshold returns the excess rate below which traffic is not worth a rule, because any
 // host is assumed to handle that much.
 func DefaultThreshold() Rate {
