@@ -18,6 +18,8 @@ import (
 type sheet struct {
 	name string // empty for a text file
 	rows [][]cell
+	// invalidLine is the first line of a text file that is not UTF-8, or 0.
+	invalidLine int
 
 	hidden  bool  // A hidden sheet is read only on request.
 	ignored bool  // The user has left the sheet out, so it has no rows.
@@ -57,15 +59,20 @@ func readSheets(data []byte, o Options) ([]sheet, error) {
 	}
 	text = strings.ReplaceAll(text, "\r\n", "\n")
 	text = strings.ReplaceAll(text, "\r", "\n") // Excel for Mac ends lines with a carriage return.
+	rows, err := readDelimited(text, o.Columns)
+	return []sheet{{rows: rows, invalidLine: firstInvalidLine(text)}}, err
+}
+
+// firstInvalidLine returns the number of the first line that is not valid UTF-8, or 0.
+func firstInvalidLine(text string) int {
 	number := 0
 	for line := range strings.Lines(text) {
 		number++
 		if !utf8.ValidString(line) {
-			return nil, fmt.Errorf("line %d is not UTF-8 text (it may be Windows-1252); save the table as .xlsx, or as CSV UTF-8", number)
+			return number
 		}
 	}
-	rows, err := readDelimited(text, o.Columns)
-	return []sheet{{rows: rows}}, err
+	return 0
 }
 
 // readDelimited splits text into cells. It picks the separator that yields the most recognised

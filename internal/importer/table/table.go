@@ -91,6 +91,10 @@ func Read(source string, data []byte, o Options) (*importer.Collection, error) {
 		}
 	}
 	r.Collection = importer.New(source, fields...)
+	// The import goes on, because the table's links can be protected whatever its encoding is.
+	if len(sheets) > 0 && sheets[0].invalidLine > 0 {
+		r.Errorf("", "line %d is not UTF-8 text (it may be Windows-1252); save the table as .xlsx, or as CSV UTF-8", sheets[0].invalidLine)
+	}
 	for name := range o.Sheets {
 		if !slices.ContainsFunc(sheets, func(s sheet) bool { return s.name == name }) {
 			r.Errorf("", "there is no sheet %q; use its name as it appears in the workbook", name)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"unicode/utf16"
@@ -256,4 +257,17 @@ func FuzzRead(f *testing.F) {
 			t.Fatalf("parsing the generated documents: %v, want no error\n%s", err, b.String())
 		}
 	})
+}
+
+// TestTableThatIsNotUnicodeStillYieldsItsLinks checks that a scheduled import can protect the links
+// of a table whose names it cannot read.
+func TestTableThatIsNotUnicodeStillYieldsItsLinks(t *testing.T) {
+	c, err := Read("crm", []byte(strings.ReplaceAll(plain, "ä", "\xe4")), Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	blocks, _, err := c.ProtectionDocuments(c.Documents(nil), nil)
+	if err != nil || len(c.Errors) != 1 || len(blocks) != 1 || !slices.Equal(blocks[0].GetProtectedBlock().GetPrefixes(), []string{"198.51.100.4/30"}) {
+		t.Errorf("ProtectionDocuments() = %v, %v with the errors %v; want the link and one error", blocks, err, c.Errors)
+	}
 }

@@ -19,8 +19,9 @@ import (
 // partUsage counts what the XML parts of a workbook would make excelize allocate.
 type partUsage struct {
 	elements int
-	// cells includes the gaps before the last cell of each row, because excelize fills them.
-	cells int
+	// rows and cells include the gaps before the last row of a sheet and the last cell of a row,
+	// because excelize fills them.
+	rows, cells int
 }
 
 // copyCheckedParts writes a workbook to out with those XML parts of data that are within the
@@ -91,7 +92,7 @@ func (u *partUsage) addPart(f *zip.File) error {
 			return limitError(maxRecord>>20, "MiB in one XML element")
 		}
 	}
-	if !isSheet(f) {
+	if !isSheet(f) && !bytes.Contains(data, []byte("sheetData")) { // A sheet may be in any folder.
 		return nil
 	}
 	var grid sheetGrid
@@ -137,7 +138,10 @@ func (u *partUsage) addGrid(grid sheetGrid) error {
 		}
 		u.cells += width
 	}
+	u.rows += previous
 	switch {
+	case u.rows > maxCells:
+		return limitError(maxCells, "rows, including the empty ones between them")
 	case u.cells > maxElements:
 		return limitError(maxElements, "cells, including the empty ones between them")
 	case irregular > maxIrregular:

@@ -4,6 +4,8 @@ import (
 	"archive/zip"
 	"bytes"
 	"fmt"
+	"io"
+	"slices"
 	"strings"
 	"testing"
 
@@ -146,5 +148,15 @@ func TestOversizedOrMalformedSheetIsRejected(t *testing.T) {
 				t.Errorf("readSheets() without the sheet = %v, %v; want the row of the other sheet", sheets, err)
 			}
 		})
+	}
+}
+
+// TestEmptyRowsOfAllSheetsCountTogether checks that a small workbook cannot make excelize allocate a
+// million rows for each of its sheets.
+func TestEmptyRowsOfAllSheetsCountTogether(t *testing.T) {
+	sheets := slices.Repeat([]sheetXML{{rows: `<row r="1048576"/>`}}, 4)
+	omitted, err := copyCheckedParts(io.Discard, pack(t, "", sheets...))
+	if err != nil || omitted == nil || !strings.Contains(omitted.Error(), "rows, including the empty ones") {
+		t.Errorf("copyCheckedParts() = %v, %v; want a sheet to be omitted for its rows", omitted, err)
 	}
 }
