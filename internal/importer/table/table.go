@@ -292,6 +292,8 @@ var (
 	// thousandsCommaPattern matches a comma that may be a thousands separator.
 	thousandsCommaPattern   = spelling.Pattern(`(?:^|[^0-9])[0-9]{1,3},[0-9]{3}(?:$|[^0-9])`)
 	invalidNameCharsPattern = spelling.Pattern(`[^A-Za-z0-9._-]+`)
+	// totalPattern matches the labels that spreadsheets give to a row of totals.
+	totalPattern = spelling.Pattern(`(?i)^(grand |sub)?(totals?|sum|summe|gesamt|ergebnis):?$`)
 	// sheetColumnPattern matches a column of one sheet, such as Links!D.
 	sheetColumnPattern = spelling.Pattern(`^(.+)!([A-Z]{1,3})$`)
 )
@@ -416,8 +418,8 @@ func (r *reader) importTable(t table) {
 	})
 }
 
-// shouldSkipRow reports whether row i is a repeated header, a note or a phpIPAM folder. It records
-// a warning for a note.
+// shouldSkipRow reports whether row i is a repeated header, a note, a total or a phpIPAM folder.
+// It records a warning for a note or a total.
 func (r *reader) shouldSkipRow(t table, i int, hasPrefix bool) bool {
 	row := t.rows[i]
 	filled := 0
@@ -432,6 +434,11 @@ func (r *reader) shouldSkipRow(t table, i int, hasPrefix bool) bool {
 	isLoneID := !hasPrefixColumn && filled == 1 && inventory.IsName(row[len(row)-1].text)
 	if filled == 1 && !hasPrefix && contact == nil && !isLoneID {
 		r.Warnf(t.cellLocation(i, nil), "this row is skipped as a comment: %q", spelling.Short(row[len(row)-1].text))
+		return true
+	}
+	first := cellAt(row, slices.IndexFunc(row, func(c cell) bool { return c.text != "" })).text
+	if hasPrefixColumn && !hasPrefix && contact == nil && totalPattern().MatchString(first) {
+		r.Warnf(t.cellLocation(i, nil), "this row is skipped as the table's total")
 		return true
 	}
 	prefix, _ := t.firstValue(row, Official)

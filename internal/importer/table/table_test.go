@@ -64,6 +64,7 @@ func TestEncodingsYieldSameDocuments(t *testing.T) {
 		"a byte-order mark and CRLF": []byte("\ufeff" + strings.ReplaceAll(plain, "\n", "\r\n")),
 		"lines of Excel for Mac":     []byte(strings.ReplaceAll(plain, "\n", "\r")),
 		"UTF-16 with tabs":           wide,
+		"a row of totals":            []byte(plain + "Total;1\n"),
 		"sep=":                       []byte("sep=;\n" + plain),
 		"a title, empty rows, notes": []byte("Customers, as of 2026-12-01\n\n" + plain + "\n\nprepared by the sales team\n"),
 		"groups of columns":          []byte("Customer;;;Link;;\n" + strings.Replace(plain, "Link;PE", "Prefix;PE", 1)),
