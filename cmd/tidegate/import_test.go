@@ -47,6 +47,7 @@ func TestImportCommands(t *testing.T) {
 		{"customer show warns about an RPKI-invalid prefix", "", []string{"customer", "show", "uni-a", "--vrps", vrps}, 0, "uni-a", "203.0.113.0/24 is invalid in the RPKI"},
 		{"an RPKI-invalid prefix can still be mitigated", "", []string{"mitigation", "start", "--target", "203.0.113.17", "--discard", "--reason", "flood"}, 0, "M1", ""},
 		{"any source", "", []string{"mitigation", "start", "--target", "203.0.113.19", "--match", "src 0.0.0.0/0 proto udp", "--discard", "--reason", "flood"}, 0, "dst 203.0.113.19/32 proto udp", ""},
+		{"an empty token file", "", []string{"import", "netbox", "http://127.0.0.1:1", "--token-file", file("token", "\n")}, 2, "", "is empty"},
 		{"a reason in Latin-1", "", []string{"mitigation", "start", "--target", "203.0.113.18", "--discard", "--reason", "Gr\xf6\xdfe"}, 0, "Größe", ""},
 		{"a file name in Latin-1", "", []string{"apply", "-f", file("Z\xfcrich.yaml", "{kind: Detector, name: d9}")}, 0, "1 document added", ""},
 		{"--protect adds only a protected block", table, []string{"import", "table", "-", "--protect"}, 0, "add ProtectedBlock table-links", "1 document waits for review: Customer/new"},

@@ -197,7 +197,9 @@ func importNetBoxCommand(a *cli.App) *cobra.Command {
 				if err != nil {
 					return &client.UsageError{Text: fmt.Sprintf("cannot read the token: %v", err)}
 				}
-				token = strict.ParseSecret(data)
+				if token = strict.ParseSecret(data); token == "" {
+					return &client.UsageError{Text: fmt.Sprintf("the token file %q is empty", tokenFile)}
+				}
 			}
 			cli.InstallFallbackRootCAs()
 			c, err := netbox.New(args[0], token, allowPlaintext)
