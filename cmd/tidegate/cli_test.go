@@ -3,8 +3,11 @@ package main
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"log/slog"
 	"maps"
 	"net/netip"
@@ -191,6 +194,7 @@ func TestCommandsAgainstSingleNode(t *testing.T) {
 		{"delete a document", admin, "", "document|delete|Customer/old|--reason|gone", 0, "1 removed", ""},
 		{"delete it again", admin, "", "document|delete|Customer/old|--reason|gone", 2, "", "there is no document Customer/old"},
 		{"prune with documents in a hidden folder", admin, "", "plan|--prune|-f|" + inventories, 2, "", ".generated is hidden and was skipped, so --prune would remove"},
+		{"documents that the node refuses while they arrive", admin, incompressibleDocuments(), "apply|-f|-", 2, "", "size limit of one apply (8 MiB compressed); apply the documents in several steps"},
 		{"a file of 1 GiB", admin, "", "plan|--prune|-f|" + huge, 2, "", "larger than 128 MiB; split it and pass one part at a time, without --prune"},
 		{"prune half of the inventory", admin, inventory[strings.Index(inventory, "---")+4:], "apply|-f|-|--prune", 3, "", "removals_need_number"},
 		// The web UI, customers and documents.
@@ -525,4 +529,15 @@ func TestHandleSignalsCancelsThenExits(t *testing.T) {
 	if diff := cmp.Diff([]int{143}, codes); diff != "" {
 		t.Errorf("exit codes (-want +got):\n%s", diff)
 	}
+}
+
+// incompressibleDocuments returns documents that hold 12 MiB of random data.
+func incompressibleDocuments() string {
+	var b strings.Builder
+	noise := make([]byte, 512<<10)
+	for i := range 24 {
+		_, _ = rand.Read(noise) // never fails
+		fmt.Fprintf(&b, "---\nkind: Customer\nid: c%d\nname: x%s\n", i, base64.RawURLEncoding.EncodeToString(noise))
+	}
+	return b.String()
 }

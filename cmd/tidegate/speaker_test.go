@@ -42,7 +42,7 @@ func TestSpeakerCommandsDrainAndResumeNode(t *testing.T) {
 		{"a mitigation", "mitigation|start|--target|203.0.113.17|--discard|--reason|x", 0, "M1", ""},
 		{"status", "speaker|status|--config|" + file, 0, "node solo state advertises the active rules; without contact with a leader, it stops in ", ""},
 		{"status by the socket", "speaker|status|--socket|" + s.socket, 0, "edge1 127.0.0.1 flowspec", ""},
-		{"both --socket and --config", "speaker|status|--socket|x|--config|y", 2, "", "config socket"},
+		{"both --socket and --config", "speaker|status|--socket|x|--config|y", 2, "", "--config and --socket are mutually exclusive"},
 		{"no such file", "speaker|status|--config|" + file + "x", 2, "", "there is no such file"},
 		{"no such socket", "speaker|withdraw-all|--reason|x|--socket|" + dir + "/no.sock", 5, "", "unavailable: there is no such socket"},
 		{"a node that does not run", "speaker|withdraw-all|--reason|x|--socket|" + staleSocket, 5, "", "so the node is not running: it has no BGP session and announces nothing"},

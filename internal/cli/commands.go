@@ -12,7 +12,8 @@ import (
 )
 
 // NewReadCommand returns a command that gets one response from the cluster with the function call,
-// and prints it with the function show. The --timeout flag applies as in NewLongRunningCommand.
+// and prints it with the function show. The --timeout flag applies as in NewLongRunningCommand. It
+// also serves the few changes that need no request ID, because repeating them does no harm.
 func NewReadCommand[R any](a *App, use, short, long string, args cobra.PositionalArgs,
 	show func(*output.Printer, R) error, call func(ctx context.Context, c *client.Client, args []string) (R, error),
 ) *cobra.Command {

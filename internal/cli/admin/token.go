@@ -87,14 +87,15 @@ with ca.pem and token, for use as --tls-dir. Otherwise it prints the token, whic
 			return p.TokenCreated(r, token, out)
 		})
 	f := c.Flags()
-	f.StringVar(&req.Role, "role", "", "role of the token: viewer, operator, operator+approver (with --person), detector or customer"+cli.MandatorySuffix)
+	f.StringVar(&req.Role, "role", "", "role of the token: viewer, operator, operator+approver (with --person), detector or customer")
 	f.StringVar(&req.Customer, "customer", "", "with --role customer: the customer that the token belongs to")
 	f.StringVar(&req.Source, "source", "", "with --role detector: detector name under which the token reports (default: NAME)")
 	f.StringVar(&req.Person, "person", "",
 		"name of the token's user, if not you; neither you nor that user can approve requests made with the token")
-	cli.DurationVar(f, &lifetime, "lifetime", 0, "validity period, at most 8784h"+cli.MandatorySuffix)
+	cli.DurationVar(f, &lifetime, "lifetime", 0, "validity period, at most 8784h")
 	f.Uint32Var(&req.PerSecond, "per-second", 0, "rate limit in requests per second on each node (default: the role's limit)")
 	f.StringVar(&out, "out", "", "directory to create, with ca.pem and token")
+	cli.RequireFlags(c, "role", "lifetime")
 	w.AddFlags(c)
 	return c
 }

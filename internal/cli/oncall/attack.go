@@ -138,7 +138,8 @@ func attackMarkCommand(a *cli.App) *cobra.Command {
 		func(ctx context.Context, c *client.Client, args []string) (*pb.MarkIncidentResponse, error) {
 			return c.Incidents.MarkIncident(ctx, &pb.MarkIncidentRequest{Id: args[0], NotAnAttack: !undo, Reason: client.ToUTF8(reason)})
 		})
-	c.Flags().StringVar(&reason, "reason", "", "description of the traffic, explaining why it was not an attack"+cli.MandatorySuffix)
+	c.Flags().StringVar(&reason, "reason", "", "description of the traffic, explaining why it was not an attack")
+	cli.RequireFlags(c, "reason")
 	c.Flags().BoolVar(&undo, "undo", false, "remove the false alarm mark")
 	return c
 }
