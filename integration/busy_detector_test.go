@@ -52,7 +52,7 @@ func TestSignalFloodDoesNotDelayOtherDetector(t *testing.T) {
 		all.Go(func() {
 			// Send on schedule, even if earlier batches are still pending.
 			time.Sleep(time.Duration(n) * time.Minute / batches)
-			r, _ := busy.Report(t.Context(), req)
+			r, _ := busy.Signals.Report(t.Context(), req)
 			for _, v := range r.GetVerdicts() {
 				if v.GetKind() != pb.VerdictKind_VERDICT_KIND_UNSPECIFIED && v.GetText() != "" {
 					answered.Add(1)

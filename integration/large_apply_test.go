@@ -122,7 +122,7 @@ func (a bulkDetector) report(ctx context.Context, kind pb.SignalKind, from, n in
 		})
 	}
 	for {
-		r, err := a.Report(ctx, req)
+		r, err := a.Signals.Report(ctx, req)
 		if err != nil {
 			return err
 		}

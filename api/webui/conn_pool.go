@@ -18,25 +18,10 @@ import (
 
 // API holds the clients of the node's gRPC services, authenticated as one user.
 type API struct {
-	User        signin.User
-	Mitigations pb.MitigationServiceClient
-	Approvals   pb.ApprovalServiceClient
-	Inventory   pb.InventoryServiceClient
-	Rules       pb.RuleServiceClient
-	Cluster     pb.ClusterServiceClient
-	Audit       pb.AuditServiceClient
-	Traffic     pb.TrafficServiceClient
-	Incidents   pb.IncidentServiceClient
+	pb.Clients
+	User signin.User
 	// selfService lists the self-service permissions of the user's customer. Desk.render sets it.
 	selfService []string
-	Links       pb.LinkServiceClient
-	Upstreams   pb.UpstreamServiceClient
-	Transit     pb.TransitServiceClient
-	Scrubbers   pb.ScrubberServiceClient
-	Exceptions  pb.ExceptionServiceClient
-	Rollout     pb.RolloutServiceClient
-	Load        pb.LoadServiceClient
-	Detection   pb.DetectionServiceClient
 }
 
 // maxResponseBytes is the maximum size of an API response.
@@ -96,15 +81,7 @@ func (c *connPool) apiFor(u signin.User) (*API, error) {
 		one = &userConn{ClientConn: cc, created: now}
 		c.byUser[key] = one
 	}
-	return &API{
-		User: u, Mitigations: pb.NewMitigationServiceClient(one), Approvals: pb.NewApprovalServiceClient(one), Inventory: pb.NewInventoryServiceClient(one),
-		Rules: pb.NewRuleServiceClient(one), Cluster: pb.NewClusterServiceClient(one), Audit: pb.NewAuditServiceClient(one),
-		Incidents: pb.NewIncidentServiceClient(one),
-		Traffic:   pb.NewTrafficServiceClient(one), Links: pb.NewLinkServiceClient(one), Upstreams: pb.NewUpstreamServiceClient(one),
-		Transit:   pb.NewTransitServiceClient(one),
-		Scrubbers: pb.NewScrubberServiceClient(one), Detection: pb.NewDetectionServiceClient(one),
-		Exceptions: pb.NewExceptionServiceClient(one), Load: pb.NewLoadServiceClient(one), Rollout: pb.NewRolloutServiceClient(one),
-	}, nil
+	return &API{Clients: pb.NewClients(one), User: u}, nil
 }
 
 func (c *connPool) close() {

@@ -36,10 +36,7 @@ func (d *Desk) serveReport(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			return err
 		}
-		from := report.API{
-			Mitigations: api.Mitigations, Inventory: api.Inventory, Cluster: api.Cluster, Audit: api.Audit, Traffic: api.Traffic, Links: api.Links,
-			Incidents: api.Incidents,
-		}
+		from := report.API(api.Clients)
 		doc, err := report.Collect(r.Context(), from, q, time.Now())
 		if err != nil {
 			return err

@@ -42,7 +42,7 @@ func TestPreparedRuleCanBeListedPreviewedAndStarted(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer detector.Close()
-	if _, err := detector.Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{signal}}); err != nil {
+	if _, err := detector.Signals.Report(t.Context(), &pb.ReportRequest{Signals: []*pb.Signal{signal}}); err != nil {
 		t.Fatal(err)
 	}
 	for _, line := range []string{"attack list -o wide", "attack show", "mitigation preview --prepared a", "mitigation start --prepared a --reason x"} {

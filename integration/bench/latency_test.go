@@ -29,7 +29,7 @@ type stream struct {
 }
 
 func openStream(ctx context.Context, c *client.Client) (*stream, error) {
-	s, err := c.StreamSignals(ctx)
+	s, err := c.Signals.StreamSignals(ctx)
 	return &stream{BidiStreamingClient: s}, err
 }
 

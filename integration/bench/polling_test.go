@@ -71,7 +71,7 @@ func measurePolling(b *testing.B, s *suite, config string) {
 		must(r.await(s.ctx, key, true))
 	}
 	whole := 0
-	for _, source := range must(l.client(auth.Admin, "root", leader).ListPeers(s.ctx, &pb.ListPeersRequest{})).GetCounterSources() {
+	for _, source := range must(l.client(auth.Admin, "root", leader).Rules.ListPeers(s.ctx, &pb.ListPeersRequest{})).GetCounterSources() {
 		if source.GetRulesListed() == polledRules {
 			whole++
 		}

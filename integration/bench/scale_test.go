@@ -223,7 +223,7 @@ func (z *sizedNode) renameOne(i int) {
 }
 
 func (z *sizedNode) plan(int) {
-	if _, err := z.admin.Plan(z.s.ctx, &pb.PlanRequest{Documents: z.docs, Prune: true}); err != nil {
+	if _, err := z.admin.Inventory.Plan(z.s.ctx, &pb.PlanRequest{Documents: z.docs, Prune: true}); err != nil {
 		z.b.Fatal(err)
 	}
 }
@@ -350,9 +350,9 @@ func memoryGrowthUnderQueries(ctx context.Context, b *testing.B, n *node, c *cli
 	}
 	for range 10 {
 		all.Go(func() { count(c.Mitigations.List(ctx, &pb.ListRequest{Limit: 10_000})) })
-		all.Go(func() { count(c.ListRules(ctx, &pb.ListRulesRequest{PageSize: 10_000})) })
-		all.Go(func() { count(c.ListDocuments(ctx, &pb.ListDocumentsRequest{})) })
-		all.Go(func() { count(c.Plan(ctx, &pb.PlanRequest{Documents: docs})) })
+		all.Go(func() { count(c.Rules.ListRules(ctx, &pb.ListRulesRequest{PageSize: 10_000})) })
+		all.Go(func() { count(c.Inventory.ListDocuments(ctx, &pb.ListDocumentsRequest{})) })
+		all.Go(func() { count(c.Inventory.Plan(ctx, &pb.PlanRequest{Documents: docs})) })
 	}
 	done := make(chan struct{})
 	go func() { all.Wait(); close(done) }()
@@ -413,9 +413,9 @@ func measureQueries(nodes []*sizedNode) {
 			return c.Mitigations.List(ctx, &pb.ListRequest{Limit: 100})
 		}},
 		{"first page of rules", func(c *client.Client) (proto.Message, error) {
-			return c.ListRules(ctx, &pb.ListRulesRequest{PageSize: 50})
+			return c.Rules.ListRules(ctx, &pb.ListRulesRequest{PageSize: 50})
 		}},
-		{"peers", func(c *client.Client) (proto.Message, error) { return c.ListPeers(ctx, &pb.ListPeersRequest{}) }},
+		{"peers", func(c *client.Client) (proto.Message, error) { return c.Rules.ListPeers(ctx, &pb.ListPeersRequest{}) }},
 	} {
 		measureInTurns(nodes, cost{name: ask.name, flat: true}, 101, func(z *sizedNode, _ int) {
 			if _, err := ask.call(z.admin); err != nil {

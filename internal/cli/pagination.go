@@ -30,7 +30,7 @@ func Paginate[M interface{ GetNextPageToken() string }](ctx context.Context, fet
 // documents if kind is empty.
 func (a *App) DocumentPages(ctx context.Context, c *client.Client, kind string) iter.Seq2[*pb.ListDocumentsResponse, error] {
 	return Paginate(ctx, func(ctx context.Context, token string) (*pb.ListDocumentsResponse, error) {
-		return c.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: kind, PageSize: ListPageSize, PageToken: token})
+		return c.Inventory.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: kind, PageSize: ListPageSize, PageToken: token})
 	})
 }
 

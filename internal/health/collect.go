@@ -21,21 +21,10 @@ const (
 // linesTimeout keeps a slow flow store from delaying the status.
 const linesTimeout = 2 * time.Second
 
-// API holds the clients that Collect calls.
-type API struct {
-	Rules       pb.RuleServiceClient
-	Upstreams   pb.UpstreamServiceClient
-	Scrubbers   pb.ScrubberServiceClient
-	Traffic     pb.TrafficServiceClient
-	Incidents   pb.IncidentServiceClient
-	Mitigations pb.MitigationServiceClient
-	Load        pb.LoadServiceClient
-}
-
 // Collect fetches the facts that go with the status of a cluster. It makes the calls concurrently,
 // because several of them wait for unreachable nodes, and records their errors in Facts.Failures.
 // The caller must set Facts.Now.
-func Collect(ctx context.Context, api API, cluster *pb.StatusResponse) Facts {
+func Collect(ctx context.Context, api pb.Clients, cluster *pb.StatusResponse) Facts {
 	f := Facts{Cluster: cluster, Failures: map[string]string{}}
 	var mu sync.Mutex // guards f.Failures
 	var all sync.WaitGroup
@@ -73,7 +62,7 @@ func Collect(ctx context.Context, api API, cluster *pb.StatusResponse) Facts {
 }
 
 // fetchAttacks sets the fields Attacks, Urgent and Active, or none of them if a call fails.
-func (f *Facts) fetchAttacks(ctx context.Context, api API) error {
+func (f *Facts) fetchAttacks(ctx context.Context, api pb.Clients) error {
 	list, err := api.Traffic.ListAttacks(ctx, &pb.ListAttacksRequest{Limit: MaxAttacks, HideHarmless: true})
 	if err != nil {
 		return err

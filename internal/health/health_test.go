@@ -119,10 +119,7 @@ func (failingConn) Invoke(context.Context, string, any, any, ...grpc.CallOption)
 
 func TestFailedCallsAreProblems(t *testing.T) {
 	var c failingConn
-	f := Collect(t.Context(), API{
-		pb.NewRuleServiceClient(c), pb.NewUpstreamServiceClient(c), pb.NewScrubberServiceClient(c), pb.NewTrafficServiceClient(c),
-		pb.NewIncidentServiceClient(c), pb.NewMitigationServiceClient(c), pb.NewLoadServiceClient(c),
-	}, healthyFacts().Cluster)
+	f := Collect(t.Context(), pb.NewClients(c), healthyFacts().Cluster)
 	f.Now = now
 	r := Summarize(f)
 	if r.State != Urgent || len(r.Problems) != 4 || r.Customers.Fine != 0 {

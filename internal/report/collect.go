@@ -16,17 +16,10 @@ import (
 )
 
 // API holds the gRPC clients from which a report's data is collected.
-type API struct {
-	Mitigations pb.MitigationServiceClient
-	Inventory   pb.InventoryServiceClient
-	Cluster     pb.ClusterServiceClient
-	Audit       pb.AuditServiceClient
-	Traffic     pb.TrafficServiceClient
-	// Links may be nil, in which case attacked links are omitted.
-	Links pb.LinkServiceClient
-	// Incidents may be nil, in which case a report on a period has no overview.
-	Incidents pb.IncidentServiceClient
-}
+//
+// If Links is nil, attacked links are omitted. If Incidents is nil, a report on a period has no
+// overview.
+type API pb.Clients
 
 // Query specifies the subject of a report: some mitigations, one incident or a period.
 type Query struct {

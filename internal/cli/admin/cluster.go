@@ -37,7 +37,7 @@ func clusterStatusCommand(a *cli.App) *cobra.Command {
 			if err := p.Cluster(r); err != nil {
 				return err
 			}
-			if peers, err := c.ListPeers(ctx, &pb.ListPeersRequest{}); err == nil {
+			if peers, err := c.Rules.ListPeers(ctx, &pb.ListPeersRequest{}); err == nil {
 				// A caller without permission to list peers still sees the rest of the status.
 				p.WarnIncompleteSessions(peers.GetPeers())
 				p.WarnFailingCounters(peers.GetCounterSources())

@@ -52,30 +52,7 @@ type Config struct {
 
 // Client provides the gRPC services of the API, with failover between the configured servers.
 type Client struct {
-	pb.SignalServiceClient
-	pb.InventoryServiceClient
-	pb.RuleServiceClient
-	// Mitigations and the service clients that follow it are named fields, not embedded ones,
-	// because several services use the same method names.
-	Mitigations pb.MitigationServiceClient
-	Cluster     pb.ClusterServiceClient
-	Audit       pb.AuditServiceClient
-	Approvals   pb.ApprovalServiceClient
-	Tokens      pb.TokenServiceClient
-	Desk        pb.DeskServiceClient
-	Certs       pb.CertificateServiceClient
-	Traffic     pb.TrafficServiceClient
-	Incidents   pb.IncidentServiceClient
-	Links       pb.LinkServiceClient
-	Upstreams   pb.UpstreamServiceClient
-	Transit     pb.TransitServiceClient
-	Scrubbers   pb.ScrubberServiceClient
-	Load        pb.LoadServiceClient
-	Alerts      pb.AlertServiceClient
-	Exceptions  pb.ExceptionServiceClient
-	Qualify     pb.QualificationServiceClient
-	Rollout     pb.RolloutServiceClient
-	Detection   pb.DetectionServiceClient
+	pb.Clients
 
 	pool *serverPool
 }
@@ -116,31 +93,7 @@ func New(cfg Config) (*Client, error) {
 		}
 		p.conns = append(p.conns, conn)
 	}
-	return &Client{
-		SignalServiceClient:    pb.NewSignalServiceClient(p),
-		InventoryServiceClient: pb.NewInventoryServiceClient(p),
-		RuleServiceClient:      pb.NewRuleServiceClient(p),
-		Mitigations:            pb.NewMitigationServiceClient(p),
-		Cluster:                pb.NewClusterServiceClient(p),
-		Audit:                  pb.NewAuditServiceClient(p),
-		Approvals:              pb.NewApprovalServiceClient(p),
-		Tokens:                 pb.NewTokenServiceClient(p),
-		Desk:                   pb.NewDeskServiceClient(p),
-		Certs:                  pb.NewCertificateServiceClient(p),
-		Incidents:              pb.NewIncidentServiceClient(p),
-		Traffic:                pb.NewTrafficServiceClient(p),
-		Links:                  pb.NewLinkServiceClient(p),
-		Upstreams:              pb.NewUpstreamServiceClient(p),
-		Transit:                pb.NewTransitServiceClient(p),
-		Scrubbers:              pb.NewScrubberServiceClient(p),
-		Load:                   pb.NewLoadServiceClient(p),
-		Alerts:                 pb.NewAlertServiceClient(p),
-		Exceptions:             pb.NewExceptionServiceClient(p),
-		Qualify:                pb.NewQualificationServiceClient(p),
-		Rollout:                pb.NewRolloutServiceClient(p),
-		Detection:              pb.NewDetectionServiceClient(p),
-		pool:                   p,
-	}, nil
+	return &Client{Clients: pb.NewClients(p), pool: p}, nil
 }
 
 func linearizableUnaryInterceptor(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, next grpc.UnaryInvoker, opts ...grpc.CallOption) error {

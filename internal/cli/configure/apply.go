@@ -117,7 +117,7 @@ func applyDocuments(ctx context.Context, a *cli.App, p *output.Printer, req *pb.
 		if err := checkUnmergedImports(ctx, a, c, req.GetDocuments()); err != nil {
 			return err
 		}
-		r, err := c.Apply(ctx, req)
+		r, err := c.Inventory.Apply(ctx, req)
 		if err != nil {
 			return client.LocateViolations(err, loaded)
 		}
@@ -167,7 +167,7 @@ func PlanCommand(a *cli.App) *cobra.Command {
 				if err := warnOfUnprotectedSubnets(ctx, a, c, saved, plan); err != nil {
 					return err
 				}
-				r, err := c.Plan(ctx, plan)
+				r, err := c.Inventory.Plan(ctx, plan)
 				if err != nil {
 					return client.LocateViolations(err, f.Loaded)
 				}

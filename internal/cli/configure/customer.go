@@ -33,14 +33,14 @@ func customerListCommand(a *cli.App) *cobra.Command {
 	return a.NewLongRunningCommand("list [SEARCH]", "list customers, or search them by name, address, contact or interface", "", cli.OptionalArg("SEARCH"),
 		func(ctx context.Context, c *client.Client, p *output.Printer, args []string) error {
 			return p.Customers(cli.Paginate(ctx, func(ctx context.Context, token string) (*pb.ListDocumentsResponse, error) {
-				return c.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: "Customer", Search: cmp.Or(args...), PageSize: cli.ListPageSize, PageToken: token})
+				return c.Inventory.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: "Customer", Search: cmp.Or(args...), PageSize: cli.ListPageSize, PageToken: token})
 			}))
 		})
 }
 
 // getCustomer fetches the document of the customer with the given ID, name or address.
 func getCustomer(ctx context.Context, c *client.Client, customer string) (*pb.GetDocumentResponse, error) {
-	return c.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Customer", Name: customer}, ResolveCustomer: true})
+	return c.Inventory.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Customer", Name: customer}, ResolveCustomer: true})
 }
 
 func customerShowCommand(a *cli.App) *cobra.Command {
@@ -72,7 +72,7 @@ func customerLookupCommand(a *cli.App) *cobra.Command {
 	return cli.NewReadCommand(a, "lookup ADDRESS", "show the customer of an address, and whether it is protected", "", cli.ExactArgs("ADDRESS"),
 		(*output.Printer).Lookup,
 		func(ctx context.Context, c *client.Client, args []string) (*pb.LookupResponse, error) {
-			return c.Lookup(ctx, &pb.LookupRequest{Address: args[0]})
+			return c.Inventory.Lookup(ctx, &pb.LookupRequest{Address: args[0]})
 		})
 }
 

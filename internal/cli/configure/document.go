@@ -26,7 +26,7 @@ func documentListCommand(a *cli.App) *cobra.Command {
 			return p.DocumentPages(cli.Paginate(ctx, func(ctx context.Context, token string) (*pb.ListDocumentsResponse, error) {
 				// Only an export needs the records of commands, which are no stored document.
 				export := kind == "" && p.Format != output.Table
-				return c.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: kind, PageSize: cli.ListPageSize, PageToken: token, WithProgress: export})
+				return c.Inventory.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: kind, PageSize: cli.ListPageSize, PageToken: token, WithProgress: export})
 			}))
 		})
 	c.Flags().StringVar(&kind, "kind", "",
@@ -42,7 +42,7 @@ func documentGetCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return nil, err
 			}
-			return c.GetDocument(ctx, &pb.GetDocumentRequest{Ref: ref})
+			return c.Inventory.GetDocument(ctx, &pb.GetDocumentRequest{Ref: ref})
 		})
 }
 
@@ -75,7 +75,7 @@ func documentDeleteCommand(a *cli.App) *cobra.Command {
 				req.Deletes = append(req.Deletes, ref)
 			}
 			req.RequestId = w.ID()
-			return c.Apply(ctx, req)
+			return c.Inventory.Apply(ctx, req)
 		})
 	cmd.Flags().Uint32Var(&allow, "allow-removals", 0, "number of links and protected blocks that you intend to remove")
 	cli.AddBreakGlassFlag(cmd, &breakGlass)

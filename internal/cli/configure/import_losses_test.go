@@ -33,7 +33,7 @@ func documentsOf(c *pb.Customer) []*pb.Document {
 }
 
 func TestUnmergedImportErasesNothingDuringUpgrade(t *testing.T) {
-	c := &client.Client{Cluster: releasedCluster{}, InventoryServiceClient: releasedCluster{}}
+	c := &client.Client{Cluster: releasedCluster{}, Inventory: releasedCluster{}}
 	lossy := &pb.Customer{Id: "uni", Tags: []string{importer.UnmergedTag}}
 	if err := checkUnmergedImports(t.Context(), &cli.App{}, c, documentsOf(lossy)); !strings.Contains(fmt.Sprint(err), "would erase: capacity") {
 		t.Errorf("without the capacity: error = %v, want it to name the capacity", err)

@@ -37,7 +37,7 @@ func applyExtendedProtectedBlocks(ctx context.Context, a *cli.App, p *output.Pri
 		return unprotectedErr
 	}
 	return a.WithClientAndTimeout(ctx, func(ctx context.Context, c *client.Client) error {
-		r, err := c.Apply(ctx, &pb.ApplyRequest{RequestId: rand.Text(), Reason: "import " + source + ": protect new links", Documents: blocks})
+		r, err := c.Inventory.Apply(ctx, &pb.ApplyRequest{RequestId: rand.Text(), Reason: "import " + source + ": protect new links", Documents: blocks})
 		if err != nil {
 			return err
 		}
@@ -62,7 +62,7 @@ func printDocumentsToReview(ctx context.Context, a *cli.App, result *importer.Re
 		return nil
 	}
 	return a.WithClientAndTimeout(ctx, func(ctx context.Context, c *client.Client) error {
-		r, err := c.Plan(ctx, &pb.PlanRequest{Documents: result.Documents})
+		r, err := c.Inventory.Plan(ctx, &pb.PlanRequest{Documents: result.Documents})
 		if err != nil {
 			return err
 		}

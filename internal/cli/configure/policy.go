@@ -31,7 +31,7 @@ func policyListCommand(a *cli.App) *cobra.Command {
 	return cli.NewReadCommand(a, "list", "list policies in the order in which they are evaluated", "", cli.ExactArgs(),
 		(*output.Printer).Policies,
 		func(ctx context.Context, c *client.Client, _ []string) (*pb.ListDocumentsResponse, error) {
-			return c.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: "Policy"})
+			return c.Inventory.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: "Policy"})
 		})
 }
 
@@ -39,7 +39,7 @@ func policyShowCommand(a *cli.App) *cobra.Command {
 	return cli.NewReadCommand(a, "show NAME", "print one policy in a form that apply accepts", "", cli.ExactArgs("NAME"),
 		(*output.Printer).Document,
 		func(ctx context.Context, c *client.Client, args []string) (*pb.GetDocumentResponse, error) {
-			return c.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Policy", Name: args[0]}})
+			return c.Inventory.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Policy", Name: args[0]}})
 		})
 }
 

@@ -91,7 +91,7 @@ func checkVRPsWithCluster(ctx context.Context, a *cli.App, file string, docs []*
 	var known []*pb.Document
 	for _, kind := range []string{"Router", "Upstream"} {
 		if err := a.WithClientAndTimeout(ctx, func(ctx context.Context, c *client.Client) error {
-			r, err := c.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: kind})
+			r, err := c.Inventory.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: kind})
 			known = append(known, r.GetDocuments()...)
 			return err
 		}); err != nil {

@@ -40,7 +40,7 @@ func impactOnCapture(ctx context.Context, c *client.Client, pcap string, m *pb.M
 	if q.Targets, err = cli.ParseResponsePrefixes(m.GetTargets()); err != nil {
 		return nil, err
 	}
-	document, err := c.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Customer", Name: m.GetCustomer()}})
+	document, err := c.Inventory.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Customer", Name: m.GetCustomer()}})
 	if err != nil {
 		return nil, err
 	}

@@ -258,7 +258,7 @@ func rulesNotSentWarning(ctx context.Context, c *client.Client, ms ...*pb.Mitiga
 	if !slices.ContainsFunc(ms, func(m *pb.Mitigation) bool { return m.GetPhase() == "active" || m.GetPhase() == "ending" }) {
 		return ""
 	}
-	peers, err := c.ListPeers(ctx, &pb.ListPeersRequest{})
+	peers, err := c.Rules.ListPeers(ctx, &pb.ListPeersRequest{})
 	if err != nil {
 		return ""
 	}

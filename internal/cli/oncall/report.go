@@ -48,11 +48,7 @@ func ReportCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			api := report.API{
-				Incidents:   c.Incidents,
-				Mitigations: c.Mitigations, Inventory: c.InventoryServiceClient, Cluster: c.Cluster, Audit: c.Audit, Traffic: c.Traffic, Links: c.Links,
-			}
-			r, err := report.Collect(ctx, api, q, a.Now())
+			r, err := report.Collect(ctx, report.API(c.Clients), q, a.Now())
 			if e, ok := errors.AsType[*report.WrongCustomerError](err); ok {
 				return &client.UsageError{Text: e.Error()}
 			}

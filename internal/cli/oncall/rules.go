@@ -61,7 +61,7 @@ func rulePages(ctx context.Context, c *client.Client, req *pb.ListRulesRequest) 
 		if token == "" {
 			req.PageSize = FirstRulePageSize
 		}
-		return c.ListRules(ctx, req)
+		return c.Rules.ListRules(ctx, req)
 	})
 }
 
@@ -73,7 +73,7 @@ all nodes quarantine the rule for that router for a day. Release the rule once t
 the router closes its session again, the rule is quarantined again.`, cli.ExactArgs("ROUTER"),
 		(*output.Printer).RulesReleased,
 		func(ctx context.Context, c *client.Client, w cli.Write, args []string) (*pb.ReleaseRulesResponse, error) {
-			return c.ReleaseRules(ctx, &pb.ReleaseRulesRequest{RequestId: w.ID(), Reason: w.Reason, Router: args[0], Key: key})
+			return c.Rules.ReleaseRules(ctx, &pb.ReleaseRulesRequest{RequestId: w.ID(), Reason: w.Reason, Router: args[0], Key: key})
 		})
 	c.Flags().StringVar(&key, "key", "", "release only the rule with this key, as shown by tidegate rules -o json")
 	return c

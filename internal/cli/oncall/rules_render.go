@@ -189,7 +189,7 @@ func parseRenderItem(rule *pb.Rule) (render.Item, error) {
 // all routers if none is named. If the routers have different next hops for a family, that next hop
 // is left unset, because the rendered configuration can contain only one.
 func fetchDiscardNextHops(ctx context.Context, c *client.Client, routers []string) (render.Options, error) {
-	r, err := c.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: "Router"})
+	r, err := c.Inventory.ListDocuments(ctx, &pb.ListDocumentsRequest{Kind: "Router"})
 	if err != nil {
 		return render.Options{}, err
 	}

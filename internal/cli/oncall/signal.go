@@ -171,7 +171,7 @@ func sendSignal(ctx context.Context, a *cli.App, c *client.Client, p *output.Pri
 	if err != nil {
 		return err
 	}
-	r, err := c.Report(ctx, &pb.ReportRequest{Signals: []*pb.Signal{s}})
+	r, err := c.Signals.Report(ctx, &pb.ReportRequest{Signals: []*pb.Signal{s}})
 	if err != nil {
 		return err
 	}
@@ -200,7 +200,7 @@ func signalPreviewCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			r, err := c.SignalServiceClient.Preview(ctx, &pb.SignalServicePreviewRequest{Signal: s, Source: source})
+			r, err := c.Signals.Preview(ctx, &pb.SignalServicePreviewRequest{Signal: s, Source: source})
 			if err != nil {
 				return err
 			}

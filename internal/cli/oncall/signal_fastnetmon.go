@@ -61,7 +61,7 @@ would not help. However, FastNetMon also reports outgoing when a victim responds
 			if err != nil {
 				return err
 			}
-			n := &fastnetmon.Notifier{Store: store, Reporter: c.SignalServiceClient, Now: a.Now, Renamed: renamed, Drill: drill}
+			n := &fastnetmon.Notifier{Store: store, Reporter: c.Signals, Now: a.Now, Renamed: renamed, Drill: drill}
 			return outcomePrinter(a, p)(n.Notify(ctx, call, report))
 		})
 	c.Flags().StringVar(&dir, "state-dir", "", "directory that stores each victim's current attack")

@@ -29,10 +29,7 @@ func StatusCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			facts := health.Collect(ctx, health.API{
-				Rules: c.RuleServiceClient, Upstreams: c.Upstreams, Scrubbers: c.Scrubbers, Traffic: c.Traffic, Incidents: c.Incidents,
-				Mitigations: c.Mitigations, Load: c.Load,
-			}, cluster)
+			facts := health.Collect(ctx, c.Clients, cluster)
 			facts.Now = a.Now()
 			report := health.Summarize(facts)
 			if err := p.Health(report); err != nil || report.State == health.OK {

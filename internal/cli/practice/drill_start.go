@@ -190,7 +190,7 @@ func reportDrill(ctx context.Context, a *cli.App, dir string, signal *pb.Signal)
 	asDetector := *a
 	asDetector.TLSDir = dir
 	return asDetector.WithClientAndTimeout(ctx, func(ctx context.Context, c *client.Client) error {
-		r, err := c.Report(ctx, &pb.ReportRequest{Signals: []*pb.Signal{signal}})
+		r, err := c.Signals.Report(ctx, &pb.ReportRequest{Signals: []*pb.Signal{signal}})
 		for _, verdict := range r.GetVerdicts() {
 			err = errors.Join(err, client.VerdictError(verdict))
 		}

@@ -292,7 +292,7 @@ func setupConfigFor(r *pb.Router) (setup.Config, []*pb.FieldViolation) {
 // fetchSetupConfig builds the setup configuration for the named router from its Router document in
 // the cluster, and from the AS number and BGP source addresses that the nodes report.
 func fetchSetupConfig(ctx context.Context, c *client.Client, name string) (setup.Config, error) {
-	d, err := c.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Router", Name: name}})
+	d, err := c.Inventory.GetDocument(ctx, &pb.GetDocumentRequest{Ref: &pb.DocumentRef{Kind: "Router", Name: name}})
 	if err != nil {
 		return setup.Config{}, err
 	}

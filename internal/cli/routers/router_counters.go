@@ -31,7 +31,7 @@ func routerCountersCommand(a *cli.App) *cobra.Command {
 	return cli.NewReadCommand(a, "counters", "show which routers report counters, and why polls fail", routerCountersLong, cli.ExactArgs(),
 		(*output.Printer).Counters,
 		func(ctx context.Context, c *client.Client, _ []string) (*pb.ListPeersResponse, error) {
-			return c.ListPeers(ctx, &pb.ListPeersRequest{})
+			return c.Rules.ListPeers(ctx, &pb.ListPeersRequest{})
 		})
 }
 
@@ -81,6 +81,6 @@ func PeersCommand(a *cli.App) *cobra.Command {
 	return cli.NewReadCommand(a, "peers", "show the BGP sessions of all nodes", "", cli.ExactArgs(),
 		(*output.Printer).Peers,
 		func(ctx context.Context, c *client.Client, _ []string) (*pb.ListPeersResponse, error) {
-			return c.ListPeers(ctx, &pb.ListPeersRequest{})
+			return c.Rules.ListPeers(ctx, &pb.ListPeersRequest{})
 		})
 }

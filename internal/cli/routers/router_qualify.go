@@ -67,11 +67,11 @@ func routerQualifyCommand(a *cli.App) *cobra.Command {
 			return a.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
 				loading, cancel := context.WithTimeout(ctx, a.Timeout)
 				defer cancel()
-				target, err := qualify.LoadTarget(loading, c.InventoryServiceClient, args[0])
+				target, err := qualify.LoadTarget(loading, c.Inventory, args[0])
 				if err != nil {
 					return err
 				}
-				cluster := &qualify.Remote{Qualify: c.Qualify, Rules: c.RuleServiceClient, Router: args[0], Run: rand.Text(), Reason: reason, Timeout: a.Timeout}
+				cluster := &qualify.Remote{Qualify: c.Qualify, Rules: c.Rules, Router: args[0], Run: rand.Text(), Reason: reason, Timeout: a.Timeout}
 				result, err := runRouterQualification(ctx, a, &f, cluster, target)
 				if err != nil {
 					return err

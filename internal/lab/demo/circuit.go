@@ -167,7 +167,7 @@ func (d *demo) addCircuit(ctx context.Context) error {
 			r.Port = uint32(provider.Port())
 		}
 	}
-	if _, err := d.admin.Apply(ctx, &pb.ApplyRequest{RequestId: "demo-circuit", Reason: "a second transit circuit", Documents: docs}); err != nil {
+	if _, err := d.admin.Inventory.Apply(ctx, &pb.ApplyRequest{RequestId: "demo-circuit", Reason: "a second transit circuit", Documents: docs}); err != nil {
 		return fmt.Errorf("cannot add the circuit %s: %w", circuitName, err)
 	}
 	d.circuit.added.Store(new(time.Now()))

@@ -39,7 +39,7 @@ func newDetector(ctx context.Context, node *member, tlsDir string) (*detector, e
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	s, err := c.StreamSignals(ctx)
+	s, err := c.Signals.StreamSignals(ctx)
 	if err != nil {
 		cancel()
 		return nil, errors.Join(fmt.Errorf("cannot open the detector's stream to %s: %w", node.ID, err), c.Close())

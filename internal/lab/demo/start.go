@@ -116,7 +116,7 @@ func (d *demo) loadInventory(ctx context.Context) error {
 		return err
 	}
 	began := time.Now()
-	r, err := d.admin.Apply(ctx, &pb.ApplyRequest{RequestId: "demo-inventory", Reason: "demo inventory", Documents: docs})
+	r, err := d.admin.Inventory.Apply(ctx, &pb.ApplyRequest{RequestId: "demo-inventory", Reason: "demo inventory", Documents: docs})
 	if err != nil {
 		return fmt.Errorf("cannot apply the inventory: %w", err)
 	}
@@ -140,7 +140,7 @@ func (d *demo) loadInventory(ctx context.Context) error {
 // must go to the node that accepted the inventory, because that node has applied the write before
 // acknowledging it.
 func (d *demo) checkLookup(ctx context.Context, address, customer string, protected bool) error {
-	r, err := d.operator.Lookup(ctx, &pb.LookupRequest{Address: address})
+	r, err := d.operator.Inventory.Lookup(ctx, &pb.LookupRequest{Address: address})
 	if err != nil {
 		return fmt.Errorf("cannot look up %s: %w", address, err)
 	}

@@ -85,7 +85,7 @@ func PreviewOnCluster(ctx context.Context, c *client.Client, where, source strin
 	}
 	for _, q := range previewCases(s, targets) {
 		began := time.Now()
-		answer, err := c.SignalServiceClient.Preview(ctx, &pb.SignalServicePreviewRequest{Signal: q.signal, Source: source})
+		answer, err := c.Signals.Preview(ctx, &pb.SignalServicePreviewRequest{Signal: q.signal, Source: source})
 		if err != nil {
 			return nil, fmt.Errorf("cannot preview the response to %s: %w", q.name, err)
 		}

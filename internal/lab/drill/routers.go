@@ -46,7 +46,7 @@ func runsLabEdge(s topology.Spec) bool { return slices.Contains(s.Cmd, "edge") }
 func (a *Testbed) checkNoRules(ctx context.Context) error {
 	labEdges := a.labEdgeRouters()
 	if len(labEdges) < len(edgeRouterNames()) {
-		r, err := a.admin.ListRules(ctx, &pb.ListRulesRequest{})
+		r, err := a.admin.Rules.ListRules(ctx, &pb.ListRulesRequest{})
 		if err != nil {
 			return err
 		}

@@ -161,7 +161,7 @@ func (p *scenarioRun) prepareLab(ctx context.Context) error {
 	if len(p.scenario.Documents) == 0 {
 		return nil
 	}
-	_, err := p.testbed.admin.Apply(ctx, &pb.ApplyRequest{
+	_, err := p.testbed.admin.Inventory.Apply(ctx, &pb.ApplyRequest{
 		RequestId: newID(), Reason: "for the drill " + p.scenario.Name, Documents: p.scenario.Documents, BreakGlass: true,
 	})
 	if err != nil {
@@ -331,7 +331,7 @@ func (p *scenarioRun) runStep(ctx context.Context, s Step) error {
 	case s.Fault != nil:
 		return p.runFaultStep(ctx, s.Fault)
 	case s.Apply != nil:
-		_, err := p.testbed.admin.Apply(ctx, &pb.ApplyRequest{RequestId: newID(), Reason: s.Apply.Why, Documents: s.Apply.Documents, BreakGlass: true})
+		_, err := p.testbed.admin.Inventory.Apply(ctx, &pb.ApplyRequest{RequestId: newID(), Reason: s.Apply.Why, Documents: s.Apply.Documents, BreakGlass: true})
 		if err != nil {
 			return fmt.Errorf("cannot change the inventory: %w", err)
 		}
@@ -366,7 +366,7 @@ func (p *scenarioRun) runSignalStep(ctx context.Context, s *SignalStep) error {
 	sig := proto.CloneOf(s.Signal)
 	sig.AttackId, sig.Seq = newID(), 1
 	at := p.elapsed()
-	r, err := p.reporter.Report(ctx, &pb.ReportRequest{Signals: []*pb.Signal{sig}})
+	r, err := p.reporter.Signals.Report(ctx, &pb.ReportRequest{Signals: []*pb.Signal{sig}})
 	if err != nil {
 		return fmt.Errorf("cannot report signal %s: %w", s.Name, err)
 	}
@@ -406,7 +406,7 @@ func (p *scenarioRun) endAttacks(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	_, err = reporter.Report(ctx, &pb.ReportRequest{Signals: p.endSignals})
+	_, err = reporter.Signals.Report(ctx, &pb.ReportRequest{Signals: p.endSignals})
 	return errors.Join(err, reporter.Close())
 }
 

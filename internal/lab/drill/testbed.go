@@ -236,11 +236,11 @@ func (a *Testbed) resetLab(ctx context.Context) error {
 // restoreInventory applies the lab's base inventory and prunes all other documents. It approves the
 // change if the change requires approval.
 func (a *Testbed) restoreInventory(ctx context.Context) error {
-	r, err := a.admin.Plan(ctx, &pb.PlanRequest{Documents: a.baseInventory, Prune: true})
+	r, err := a.admin.Inventory.Plan(ctx, &pb.PlanRequest{Documents: a.baseInventory, Prune: true})
 	if err != nil {
 		return err
 	}
-	done, err := a.admin.Apply(ctx, &pb.ApplyRequest{
+	done, err := a.admin.Inventory.Apply(ctx, &pb.ApplyRequest{
 		RequestId: newID(), Reason: "inventory of the lab", Documents: a.baseInventory, Prune: true, AllowRemovals: r.GetPlan().GetRemovalsToAllow(),
 	})
 	if err != nil || done.GetVerdict().GetApproval() == "" {
