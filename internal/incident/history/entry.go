@@ -11,6 +11,7 @@ import (
 	"time"
 
 	bolt "go.etcd.io/bbolt"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tidegate/tidegate/internal/incident"
@@ -107,6 +108,28 @@ func (x indexEntry) sequence() []byte { return x[:endedOffset] }
 
 func (x indexEntry) ended() time.Time {
 	return time.Unix(int64(binary.BigEndian.Uint64(x[endedOffset:])), 0)
+}
+
+// lastActive returns the end of the entry, or its last activity on the clock of the raft log if a
+// slower clock has dated it. It decodes no other field, because a node reads all entries at its start.
+func (x indexEntry) lastActive() time.Time {
+	entry, err := verifyChecksum(x)
+	if err != nil {
+		return x.ended() // List reports the damage.
+	}
+	var in pb.Incident
+	wanted := in.ProtoReflect().Descriptor().Fields().ByName("last_active_in_log").Number()
+	for fields := entry[overviewOffset:]; len(fields) > 0; {
+		number, _, size := protowire.ConsumeField(fields)
+		if size < 0 || number == wanted && proto.Unmarshal(fields[:size], &in) != nil {
+			break
+		}
+		fields = fields[size:]
+	}
+	if logged := in.GetLastActiveInLog().AsTime(); logged.After(x.ended()) {
+		return logged
+	}
+	return x.ended()
 }
 
 func readEntry(tx *bolt.Tx, key []byte, withSources bool) (*pb.HistoryEntry, error) {

@@ -305,3 +305,25 @@ func TestOngoingIncidentIsLoadedAfterLongDowntime(t *testing.T) {
 		t.Errorf("incidents = %v, want one that is ongoing", all)
 	}
 }
+
+// TestIncidentOfSlowLeaderIsLoadedBesideNewerOnes checks that Open loads an ongoing incident that seems
+// hours older than the others, because a slow clock has dated it.
+func TestIncidentOfSlowLeaderIsLoadedBesideNewerOnes(t *testing.T) {
+	f := newFailovers(t, 0)
+	const unmitigated = 1
+	const lag = 3 * time.Hour
+	slow := incident.New(incident.Config{LogLead: func() time.Duration { return lag }})
+	f.nodes[0].deps.Incidents = slow
+	f.now = f.now.Add(-lag)
+	f.signal(unmitigated, attack.SignalStart)
+	slow.Tick(f.raft.State(), true, f.now)
+	want := slow.Snapshot()[0].GetId()
+	f.now = f.now.Add(lag)
+	must(t, f.nodes[0].Import(append(slow.CollectUnsavedEntries(true), incident.NewHistoryEntry(endedIncident(7, time.Minute)))))
+	f.restart(0, func(*History) error { return nil })
+	f.signal(unmitigated, attack.SignalUpdate)
+	f.store(0).Tick(f.raft.State(), true, f.now)
+	if got := ids(f.store(0).Snapshot()); !slices.Contains(got, want) {
+		t.Errorf("open incidents = %q, want %s among them", got, want)
+	}
+}

@@ -347,7 +347,7 @@ func (h *History) resumeRecentEntries() {
 			if !isIncidentKey(key) {
 				oldest = now.Add(-incident.LongSpan)
 			}
-			if indexEntry(entry).ended().Before(oldest) {
+			if indexEntry(entry).lastActive().Before(oldest) {
 				continue
 			}
 			if e := h.getEntry(tx, key, true); e != nil {
