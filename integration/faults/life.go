@@ -57,6 +57,8 @@ type Life struct {
 
 	attacks []*attack
 	backup  *backup // the latest one, or nil
+	// revoked lists the tokens that were revoked after a backup had stored them.
+	revoked []string
 	// wrongClock is the node whose clock is off, or nil.
 	wrongClock *node
 	// onRelease is true while the nodes run the last release, and unfinalized from their upgrade

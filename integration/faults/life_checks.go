@@ -50,6 +50,9 @@ func (l *Life) check(ctx context.Context) error {
 		},
 		func() error { return await(ctx, "exactly the wanted rules", l.checkRules) },
 		func() error { return await(ctx, "one incident for each attack", l.checkIncidents) },
+		func() error { return await(ctx, "a customer's traffic from every node", l.checkTraffic) },
+		func() error { return l.pager.checkPagedCustomers(l.wasAttacked) },
+		func() error { return l.checkRevokedTokens(ctx) },
 	)
 	for _, a := range earlier {
 		a.running = false
@@ -208,14 +211,20 @@ func (l *Life) findPermanentRule(ctx context.Context) error {
 	return err
 }
 
-// checkIncidents checks that each node lists one incident for each attack so far. Its ID must be
-// the same on all nodes and at all times, and it must not end before the attack does.
+// checkIncidents checks that each node lists one incident for each attack so far, and no other
+// attack. Its ID must be the same on all nodes and at all times, and it must not end before the attack
+// does.
 func (l *Life) checkIncidents(ctx context.Context) error {
 	agreed := make(map[*attack]string)
 	for _, n := range l.nodes {
 		r, err := pb.NewIncidentServiceClient(n.api).ListIncidents(ctx, &pb.ListIncidentsRequest{})
 		if err != nil {
 			return fmt.Errorf("%s: %w", n.id, err)
+		}
+		for _, incident := range r.GetIncidents() {
+			if incident.GetKind() == pb.IncidentKind_INCIDENT_KIND_ATTACK && !l.wasAttacked(incident.GetCustomer()) {
+				return fmt.Errorf("%s lists %s for %q, which was never attacked", n.id, incident.GetId(), incident.GetCustomer())
+			}
 		}
 		for _, a := range l.attacks {
 			var ids []string
@@ -244,4 +253,40 @@ func (l *Life) checkIncidents(ctx context.Context) error {
 		a.incident = id
 	}
 	return nil
+}
+
+// wasAttacked reports whether the customer has been attacked so far.
+func (l *Life) wasAttacked(customer string) bool {
+	return slices.ContainsFunc(l.attacks, func(a *attack) bool { return customerID(a.customer) == customer })
+}
+
+// checkTraffic checks that each node tells the rate of a customer's ordinary traffic, even if its own
+// collector is dead.
+func (l *Life) checkTraffic(ctx context.Context) error {
+	return each(l.nodes, func(n *node) error {
+		r, err := pb.NewLoadServiceClient(n.api).GetLoad(ctx, &pb.GetLoadRequest{Customer: customerID(lifeCustomers - 1)})
+		if err != nil {
+			return fmt.Errorf("%s: %w", n.id, err)
+		}
+		if r.GetBitsPerSecond() == 0 {
+			return fmt.Errorf("%s knows no traffic: %s", n.id, r.GetUnknown())
+		}
+		return nil
+	})
+}
+
+// checkRevokedTokens checks that no node has a token that is valid although it was revoked.
+func (l *Life) checkRevokedTokens(ctx context.Context) error {
+	return each(l.nodes, func(n *node) error {
+		r, err := pb.NewTokenServiceClient(n.api).ListTokens(ctx, &pb.ListTokensRequest{})
+		if err != nil {
+			return fmt.Errorf("%s: %w", n.id, err)
+		}
+		for _, token := range r.GetTokens() {
+			if token.GetRevoked() == nil && slices.Contains(l.revoked, token.GetName()) {
+				return fmt.Errorf("%s has revived the token %s", n.id, token.GetName())
+			}
+		}
+		return nil
+	})
 }

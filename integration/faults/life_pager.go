@@ -90,6 +90,18 @@ func (p *pager) awaitPage(ctx context.Context, since time.Time, label, value str
 	})
 }
 
+// checkPagedCustomers checks that no page so far names a customer that was never attacked.
+func (p *pager) checkPagedCustomers(wasAttacked func(customer string) bool) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, a := range p.alerts {
+		if customer := a.Labels["customer"]; a.pages() && customer != "" && !wasAttacked(customer) {
+			return fmt.Errorf("%s paged for %s, which was never attacked", a.Labels["alertname"], customer)
+		}
+	}
+	return nil
+}
+
 // save writes the received alerts to alerts.txt in dir.
 func (p *pager) save(dir string) error {
 	p.mu.Lock()

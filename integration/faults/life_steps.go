@@ -334,8 +334,11 @@ func (l *Life) reinstall(ctx context.Context) error {
 		return err
 	}
 	n, err := l.install(ctx, old.id, old.address)
+	if err != nil {
+		return err
+	}
 	l.nodes = append(l.nodes, n)
-	return err
+	return nil
 }
 
 // renumber changes a node's address.
@@ -406,16 +409,25 @@ func (l *Life) memberList() string {
 	return strings.Join(lines, "")
 }
 
-// backUp has a random node write a backup.
+// backUp has a random node write a backup. It then revokes a token that is valid in the backup.
 func (l *Life) backUp(ctx context.Context) error {
 	l.writeMu.Lock()
 	defer l.writeMu.Unlock()
-	if err := await(ctx, "the writes on all nodes", l.checkMitigations); err != nil {
-		return err
-	}
 	l.files++
 	l.backup = &backup{file: fmt.Sprintf("backup-%d", l.files), members: l.memberList(), active: maps.Clone(l.writes.active), attacks: len(l.attacks)}
-	return l.command(ctx, "cluster", "backup", l.backup.file, "--server", l.randomNode().apiAddress())
+	token := "before-" + l.backup.file
+	l.revoked = append(l.revoked, token)
+	return inTurn(
+		func() error {
+			return l.command(ctx, "token", "create", token, "--role", "operator", "--lifetime", "24h", "--reason", "a script")
+		},
+		func() error { return await(ctx, "the writes on all nodes", l.checkMitigations) },
+		func() error {
+			return l.command(ctx, "cluster", "backup", l.backup.file, "--server", l.randomNode().apiAddress())
+		},
+		func() error { return l.command(ctx, "token", "revoke", token, "--reason", "it has leaked") },
+		func() error { return await(ctx, "the revocation on all nodes", l.checkRevokedTokens) },
+	)
 }
 
 // restore restores the latest backup on all nodes. Without one, it makes one first.
