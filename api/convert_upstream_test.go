@@ -58,12 +58,12 @@ func TestUpstreamDocumentRoundTripAndValidation(t *testing.T) {
 		t.Errorf("Apply(equivalent spellings) = %v, %v; want 1 unchanged document", r, err)
 	}
 
-	// Removing the capacity and setting rpki to "origin" are valid, but each causes a caution.
+	// Removing the capacity and setting rpki to "origin" are valid, but the latter causes a caution.
 	full := transitA()
 	full.Capacity, full.Rpki = "", "origin"
 	plan, err := pb.NewInventoryServiceClient(l.dial("n1", auth.Viewer, "eve")).Plan(t.Context(), &pb.PlanRequest{Documents: []*pb.Document{document(full)}})
-	if err != nil || len(plan.GetPlan().GetCautions()) != 2 || !strings.Contains(plan.GetPlan().GetCautions()[0], "capacity: 100Gbps") {
-		t.Errorf("Plan() = %v, %v; want 2 cautions, about the capacity and RPKI", plan, err)
+	if err != nil || len(plan.GetPlan().GetCautions()) != 1 || !strings.Contains(plan.GetPlan().GetCautions()[0], "RPKI") {
+		t.Errorf("Plan() = %v, %v; want 1 caution, about RPKI", plan, err)
 	}
 
 	// Each invalid value causes exactly one violation.

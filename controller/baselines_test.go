@@ -72,14 +72,14 @@ func TestMergedRuleSurvivesLeaderChange(t *testing.T) {
 		}
 		// Report that the merged rules would spare the normal traffic of every customer.
 		l.c.ReportBaselines(sparedBaselines(l.c.State()))
-		const merged = "[10.0.0.0/20 10.0.16.0/20]"
+		const merged = "[10.0.0.0/19]"
 		expect(merged, cl.nodes...)
 
 		cl.kill(l)
 		next := cl.leader(l)
 		time.Sleep(20 * time.Minute)
 		expect(merged, cl.others(l)...)
-		// Customer 31's prefix becomes a link, so the second /20 must be split to leave it out.
+		// Customer 31's prefix becomes a link, so the /19 must be split to leave it out.
 		linked := customer(31)
 		linked.Links = []inventory.Link{{Prefix: pfx("10.0.31.0/24"), State: inventory.LinkClean}}
 		linked.Official = append(linked.Official, pfx("10.1.0.0/24"))

@@ -185,12 +185,11 @@ func TestIneffectiveUpstreamConfigGetsWarning(t *testing.T) {
 		want  []string // a substring of each warning
 	}{
 		{"all is well", []inventory.Document{edgeRouter("e1", "192.0.2.31"), upstream("a", 1, "e1")}, a, nil},
-		{"no capacity", []inventory.Document{edgeRouter("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.Capacity = 0 })}, a, []string{"its circuits never count as full and no policy uses it"}},
 		{
-			"no capacity, policy added",
-			[]inventory.Document{edgeRouter("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.Capacity = 0 }), upstreamStepPolicy("a/ntp")},
+			"validation by RPKI, policy added",
+			[]inventory.Document{edgeRouter("e1", "192.0.2.31"), foreign(upstream("a", 1, "e1"), func(d *inventory.Upstream) { d.RPKI = inventory.RPKIOrigin }), upstreamStepPolicy("a/ntp")},
 			ref(inventory.KindPolicy, "p"),
-			[]string{"capacity: 100Gbps"},
+			[]string{"RPKI-invalid"},
 		},
 		{
 			"validation by RPKI",

@@ -401,6 +401,10 @@ func TestWithdrawalRemovesCustomerFromMergedRule(t *testing.T) {
 func TestMergedRuleObeysSafeguards(t *testing.T) {
 	for want, change := range map[string]func(*inventory.Safeguards){
 		"[10.0.0.0/21 10.0.8.0/21 10.0.16.0/21 10.0.24.0/21 10.0.32.0/21 10.0.40.0/21]": func(sg *inventory.Safeguards) { sg.Widest.Discard.IPv4 = 21 },
+		"[10.0.0.0/21 10.0.8.0/21]": func(sg *inventory.Safeguards) {
+			sg.WidestIPv4 = 21
+			sg.MaxPieces = 2
+		},
 		"[10.0.0.0/20 10.0.16.0/20]": func(sg *inventory.Safeguards) {
 			limitDiscards(sg)
 			sg.MaxPieces = 2

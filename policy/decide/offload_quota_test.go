@@ -140,6 +140,33 @@ func TestEqualVictimsDoNotDisplaceEachOther(t *testing.T) {
 	}
 }
 
+// genericPeer returns a provider's router that cannot match the length of IPv6 packets.
+func genericPeer() *inventory.Router {
+	peer := providerPeer(10)
+	peer.Profile = "generic"
+	peer.AcceptUntested = true
+	return peer
+}
+
+// TestWidenedRulesReturnSinglyIfMergedRuleBringsNoRelief checks the fallback for victims whose own
+// rules the provider cannot take.
+func TestWidenedRulesReturnSinglyIfMergedRuleBringsNoRelief(t *testing.T) {
+	n := newDefaultNetwork(t, true)
+	n.mustApply(t, genericPeer())
+	for i := range 16 {
+		n.attack(fmt.Sprintf("2001:db8:%x::/48", i), "ipv6 proto udp sport 389 len 1400", gbps)
+	}
+	n.run(2, 10*gbps)
+	n.expectDestinations("at first", "2001:db8::/44")
+	for range 12 {
+		n.reportAgain(1, 16, gbps)
+		n.run(10, 10*gbps)
+	}
+	if got := n.destinations(); strings.Count(got, "/48") != 8 {
+		t.Errorf("the provider has rules for %s, want eight /48s", got)
+	}
+}
+
 // TestRuleIsSentWithoutMissingComponentIfItSparesTheBaseline checks IPv6 rules with a packet length
 // at a provider whose profile has none.
 func TestRuleIsSentWithoutMissingComponentIfItSparesTheBaseline(t *testing.T) {
@@ -157,10 +184,7 @@ func TestRuleIsSentWithoutMissingComponentIfItSparesTheBaseline(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newDefaultNetwork(t, row.merge)
-			peer := providerPeer(10)
-			peer.Profile = "generic"
-			peer.AcceptUntested = true
-			n.mustApply(t, peer)
+			n.mustApply(t, genericPeer())
 			n.baseline = func(inventory.CustomerID, flowspec.Match) record.BaselineEffect { return row.baseline }
 			for i := range row.victims {
 				n.attack(fmt.Sprintf("2001:db8:%x::/48", 3*i), "ipv6 proto udp sport 389 len 1400", gbps)
@@ -194,5 +218,21 @@ func TestRateLimitDoesNotUndoMergedRule(t *testing.T) {
 		if !n.discards("10.0.1.5", 123, 443) || hasLimit != wantLimit {
 			t.Errorf("limit on %q: the provider has %v, want the flood discarded, and a limit: %t", match, n.providerRules(), wantLimit)
 		}
+	}
+}
+
+// TestRateLimitDoesNotUndoWiderOwnRule is like TestRateLimitDoesNotUndoMergedRule, for the discard of a
+// single victim.
+func TestRateLimitDoesNotUndoWiderOwnRule(t *testing.T) {
+	n := newDefaultNetwork(t, true)
+	n.attack("10.0.1.0/24", ntpFlood, 9*gbps)
+	n.run(2, 10*gbps)
+	udp := flowspec.Match{Family: flowspec.IPv4, Components: []flowspec.Component{flowspec.Proto(attack.ProtoUDP)}}
+	if d := n.decide(&decide.StartRequest{Targets: pfxs("10.0.1.5/32"), Match: udp, Action: rateOf(gbps / 10), AtOnce: "test"}); d.Verdict.Kind != record.Mitigated {
+		t.Fatalf("cannot start the limit: %+v", d.Verdict)
+	}
+	n.run(2, 10*gbps)
+	if !n.discards("10.0.1.5", 123, 443) {
+		t.Errorf("the provider has %v, want the flood discarded", n.providerRules())
 	}
 }

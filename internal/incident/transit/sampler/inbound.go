@@ -155,8 +155,9 @@ func (in *inboundStore) isCircuitFullAtEnd(b *impact.Baseline) bool {
 
 // capacity returns the total capacity of the circuits that the samples cover, in bits per second.
 func (in *inboundStore) capacity() (total float64) {
+	total = 8 * float64(in.upstream.Capacity)
 	for u := range in.state.Upstreams() {
-		if !in.attributed || u.Name == in.upstream.Name {
+		if !in.attributed && u.Name != in.upstream.Name {
 			total += 8 * float64(u.Capacity)
 		}
 	}

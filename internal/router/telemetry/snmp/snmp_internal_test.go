@@ -271,7 +271,7 @@ func TestOutboundLoad(t *testing.T) {
 		got, why := m.Load(p, time.Now())
 		// The agent sends 98e6 bytes in 1e5 packets per second on a port of 1000 Mbit/s. With 20
 		// bytes of Ethernet overhead per packet, that is 1e8 bytes/s.
-		want := Load{Name: "ae20", Rate: 1e8, At: got.At, Over: 40 * time.Second, Packets: 1e5, Speed: 125e6, Discards: 25e3, HasDiscards: true}
+		want := Load{Name: "ae20", Rate: 1e8, At: got.At, Over: 40 * time.Second, Packets: 1e5, Speed: 125e6, Index: "2", Discards: 25e3, HasDiscards: true}
 		if got != want {
 			t.Errorf("Load() = %+v (reason %q), want %+v", got, why, want)
 		}

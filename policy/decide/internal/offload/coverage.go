@@ -66,10 +66,12 @@ func restrictMergedRule(s *policy.State, r record.MergedRule, victims []victim, 
 		if !spared || !policiesWouldDiscardFlood(s, c, examples) {
 			coverage.Prefixes = space.Intersect(coverage.Prefixes, space.Fewest(discarded))
 		}
+		// An unfit victim has no rule of its own that could take the place of an ineffective part.
+		coverage.Prefixes = space.Subtract(coverage.Prefixes, space.Subtract(r.Ineffective, unfit))
 		r.Customers = append(r.Customers, coverage)
 		permitted = append(permitted, coverage.Prefixes...)
 	}
-	permitted = space.Subtract(space.Fewest(permitted), r.Ineffective)
+	permitted = space.Fewest(permitted)
 	aggregates := s.Aggregates()
 	var destinations []netip.Prefix
 	for _, destination := range r.Destinations {
@@ -101,7 +103,7 @@ func withDestinations(r record.MergedRule, destinations []netip.Prefix) record.M
 func truncateToSafeguards(sg *inventory.Safeguards, destinations []netip.Prefix) []netip.Prefix {
 	var kept []netip.Prefix
 	for _, p := range destinations {
-		tooWide := p.Bits() < sg.Widest.Discard.Bits(space.FamilyOf(p))
+		tooWide := p.Bits() < minPermittedLength(sg, space.FamilyOf(p))
 		if tooWide || len(kept) >= sg.MaxPieces {
 			continue
 		}

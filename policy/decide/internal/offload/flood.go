@@ -233,24 +233,39 @@ func (f *flood) groupVictimsByStartTime() [][]victim {
 	return waves
 }
 
-// targets returns the destinations of the previous merged rule and of the victims.
+// targets returns the destinations of the victims, and those of the previous merged rule that have
+// not proved ineffective.
 func (f *flood) targets() []netip.Prefix {
-	targets := slices.Clone(f.previous.Destinations)
+	targets := slices.DeleteFunc(slices.Clone(f.previous.Destinations), func(p netip.Prefix) bool {
+		return slices.ContainsFunc(f.previous.Ineffective, p.Overlaps)
+	})
 	for _, v := range f.victims {
 		targets = append(targets, v.destination)
 	}
 	return targets
 }
 
-// minMergedPrefixLength returns the length of the widest destination of a merged rule within the
-// prefix span. The safeguard for the targets of one mitigation does not apply, because every customer
-// in a merged rule is checked. Those for discards and for approvals do.
+// minPermittedLength returns the shortest prefix length that the safeguards permit in a merged rule.
+// The default limit for the targets of one mitigation does not apply, because every customer in a
+// merged rule is checked. A limit that the operator has tightened does.
+func minPermittedLength(sg *inventory.Safeguards, f flowspec.Family) int {
+	widest := func(sg *inventory.Safeguards) int {
+		return inventory.Widths{IPv4: sg.WidestIPv4, IPv6: sg.WidestIPv6}.Bits(f)
+	}
+	if widest(sg) > widest(inventory.DefaultSafeguards()) {
+		return max(widest(sg), sg.Widest.Discard.Bits(f))
+	}
+	return sg.Widest.Discard.Bits(f)
+}
+
+// minMergedPrefixLength returns the length of the widest destination within the prefix span that a
+// merged rule may have without approval.
 func minMergedPrefixLength(sg *inventory.Safeguards, span netip.Prefix) int {
 	needsApproval := func(bits int) bool {
 		block := []netip.Prefix{netip.PrefixFrom(span.Addr(), bits)}
 		return draft.ExcessBlastRadiusText(sg, block, attack.Action{Kind: attack.Discard}) != ""
 	}
-	bits := max(sg.Widest.Discard.Bits(space.FamilyOf(span)), span.Bits())
+	bits := max(minPermittedLength(sg, space.FamilyOf(span)), span.Bits())
 	for bits < span.Addr().BitLen() && needsApproval(bits) {
 		bits++
 	}

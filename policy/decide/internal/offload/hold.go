@@ -74,7 +74,7 @@ func advanceOffloads(s *policy.State, m *record.Mitigation, rate flowspec.BytesP
 			relief := offloadRelief(m, rate)
 			// An offload that began without a known rate must first prove large enough to matter to
 			// the circuit.
-			burdens := o.Relief > 0 || relief >= lifecycle.MinAttackShare*u.Capacity
+			burdens := o.Relief > 0 || (u.Capacity > 0 && relief >= lifecycle.MinAttackShare*u.Capacity)
 			if burdens && relief > rerankFactor*o.Relief {
 				o.Relief = relief
 				putOffload(s, &next, o, e)

@@ -65,8 +65,12 @@ func (p *providerPlan) partsWithArrivingFloods(r *record.MergedRule, use *quotaU
 		destination, _ := part.Rule.Match.Destination()
 		for _, id := range part.Replaces {
 			m, _ := p.s.Mitigation(id)
-			// An unfit victim has no rule that could return, and a wider rule is expected to miss some.
-			isOutside := func(own flowspec.Rule) bool { return !own.Match.Inside(r.Match) || !p.canTake(own) }
+			// A wider rule is expected to miss some of its flood. An unfit one gains nothing from the
+			// withdrawal of a part that is no wider than itself.
+			isOutside := func(own flowspec.Rule) bool {
+				ownDestination, _ := own.Match.Destination()
+				return !own.Match.Inside(r.Match) || (space.Inside(destination, ownDestination) && !p.canTake(own))
+			}
 			isSampled := !sampled || slices.ContainsFunc(m.Cut.Pieces, func(piece netip.Prefix) bool { return slices.ContainsFunc(sampledTargets, piece.Overlaps) })
 			if isReported(m) && isSampled && use.overQuota[id] == 0 && !slices.ContainsFunc(m.OffloadableRules(), isOutside) {
 				destinations = append(destinations, destination)

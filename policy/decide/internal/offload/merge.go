@@ -32,7 +32,8 @@ func (p *providerPlan) mergeRules(request *Request) {
 			return !p.contributesToSaturation(slices.DeleteFunc(wave, p.wasOutdatedWhenOffloaded))
 		})
 		moving := p.upstream.MergeRules && (f.previous.Moving || len(largeWaves) >= minWaves)
-		joins := p.upstream.MergeRules && (p.exceedsQuota(f, present, use) || moving || (f.previous.Suspended && !f.unfit))
+		mayJoin := p.upstream.MergeRules && (!f.unfit || len(f.previous.Ineffective) == 0)
+		joins := mayJoin && (p.exceedsQuota(f, present, use) || moving || (f.previous.Suspended && !f.unfit))
 		if (!joins && !f.unfit) || !p.contributesToSaturation(present) || !p.carriesFlood(f, request) {
 			continue
 		}
