@@ -130,7 +130,14 @@ func (p *providerPlan) dropTrialsThatDisplaceEquals() {
 		after := p.quotaUse(equals[:n+1]...).overQuota
 		return slices.ContainsFunc(incumbents, func(m *record.Mitigation) bool { return contested[floods.of(m)] && after[m.ID] > before[m.ID] })
 	}
-	p.trials = append(p.trials, equals[:sort.Search(len(equals), displaces)]...)
+	// Each test allocates the whole quota, so the two cases of a steady flood are tried first.
+	switch {
+	case displaces(0):
+	case !displaces(len(equals) - 1):
+		p.trials = append(p.trials, equals...)
+	default:
+		p.trials = append(p.trials, equals[:sort.Search(len(equals), displaces)]...)
+	}
 }
 
 // trialsWithoutPrecedence returns the trials that have no better claim to the quota than the
