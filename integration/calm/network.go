@@ -136,9 +136,14 @@ func (n *network) simulate(ctx context.Context, send datagramSink, step func(t i
 					return err
 				}
 			}
-			for _, p := range due[tick] {
+			for i, p := range due[tick] {
 				// Each source network enters through a fixed router.
-				routers[hash64(uint64(p.src>>12))%routerCount].addSample(p, now)
+				entry := routers[hash64(uint64(p.src>>12))%routerCount]
+				entry.addSample(p, now)
+				// Receivers acknowledge about every second packet.
+				if ack, acknowledged := p.acknowledgement(); n.outbound && acknowledged && (i+tick)%2 == 0 {
+					entry.addSample(ack, now)
+				}
 			}
 			for _, e := range routers {
 				if n.ipfix && tick == 0 {
@@ -151,4 +156,16 @@ func (n *network) simulate(ctx context.Context, send datagramSink, step func(t i
 		}
 	}
 	return ctx.Err()
+}
+
+// acknowledgement returns the packet with which a customer acknowledges p. It returns false unless p
+// carries data of a TCP or QUIC connection.
+func (p packet) acknowledgement() (packet, bool) {
+	const ack, quicPort, ackLength = 0x10, 443, 64
+	reply := packet{fiveTuple: fiveTuple{src: p.dst, dst: p.src, sport: p.dport, dport: p.sport, proto: p.proto}, length: ackLength}
+	if p.proto == tcp {
+		reply.flags = ack
+		return reply, p.flags&ack != 0 && p.length > ackLength
+	}
+	return reply, p.sport == quicPort || p.dport == quicPort
 }

@@ -46,7 +46,7 @@ type run struct {
 	origin, from, length time.Duration
 	sampling             uint
 	ipfix, counters      bool
-	probes               bool
+	probes, outbound     bool
 	capacities           []string
 	floodEvery           int
 	vectors              string
@@ -63,6 +63,7 @@ func (r *run) defineFlags(set *flag.FlagSet) {
 	set.UintVar(&r.sampling, "sampling", 1000, "sampling rate: sample one in N packets")
 	set.BoolVar(&r.ipfix, "ipfix", false, "export IPFIX with timeouts of 60 and 15 s, instead of sFlow")
 	set.BoolVar(&r.counters, "counters", false, "export sFlow counters of the customers' ports")
+	set.BoolVar(&r.outbound, "outbound", false, "also sample the acknowledgements that customers send for TCP and QUIC")
 	set.BoolVar(&r.probes, "probes", false, "simulate probes of the customers' links")
 	set.IntVar(&r.floodEvery, "floods", 0, "inject a flood every N seconds, except in the first 20 and the last 15 minutes")
 	set.StringVar(&r.vectors, "vectors", "ntp,dns,udp,syn", "comma-separated attack vectors of the floods")

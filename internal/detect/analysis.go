@@ -112,8 +112,8 @@ func (d *Detector) analyze(s *customerState) meterFeedback {
 // is expensive, so other excess waits for the next survey (see surveyInterval).
 func (a *analysis) excessMayNeedRule() bool {
 	s := a.customer
-	mayBeUnwanted := s.unwanted.recent.Reaches(s.threshold.Times(campaignMemberShare)) || s.seesBothDirections() || len(a.campaignSignatures) > 0
-	if mayBeUnwanted || s.hasRules() {
+	mayBeUnwanted := s.unwanted.recent.Reaches(s.threshold.Times(campaignMemberShare)) || len(a.campaignSignatures) > 0
+	if mayBeUnwanted || s.hasRules() || a.mayHaveUnrequestedResponses() {
 		return true
 	}
 	bottleneck := s.lineBottleneck()

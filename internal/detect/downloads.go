@@ -7,9 +7,9 @@ import (
 )
 
 // excessIsOnlyDownloads reports whether the customer's excess traffic needs no derivation, because
-// it consists of a few bulk flows that would get neither a rule nor a report, or was recently found
-// harmless. That is true of most excess traffic, and deriving rules for it would take most of the
-// detector's time.
+// it would get neither a rule nor a report: it consists of a few bulk flows, is ordinary variation of
+// known services, or was recently found harmless. That is true of most excess traffic, and deriving
+// rules for it would take most of the detector's time.
 func (a *analysis) excessIsOnlyDownloads() bool {
 	s := a.customer
 	load := s.anomaly.load
@@ -23,8 +23,13 @@ func (a *analysis) excessIsOnlyDownloads() bool {
 	bottleneck := s.lineBottleneck()
 	bottleneck = bottleneck.WithAssumedCapacity()
 	hasRoom := bottleneck.Utilization(load.passing) < congestion.NearlyFull && !a.assessment.Suspected
+	others := withoutDownloads(a.current, hasRoom)
+	var byClass [classCount]signature.Rate
+	for _, x := range others {
+		byClass[x.class] = byClass[x.class].Plus(x.volume().Times(1 / a.current.Seconds))
+	}
 	var rest signature.Rate
-	for c, now := range ratesWithoutDownloads(a.current, hasRoom) {
+	for c, now := range byClass {
 		m := meter{recent: now, usual: s.anomaly.meters[c].usual}
 		rest = rest.Plus(m.growth())
 	}
@@ -32,7 +37,14 @@ func (a *analysis) excessIsOnlyDownloads() bool {
 	if !rest.Reaches(early) {
 		return true
 	}
-	return hasRoom && !a.assessment.Surged && s.anomaly.checkRecentSurvey(rest, early)
+	if !hasRoom || a.assessment.Surged {
+		return false
+	}
+	known := s.anomaly.reference.services
+	if known != nil && s.anomaly.hasCurrentReference() && !known.unexplainedGrowth(others, a.current.Seconds).Reaches(early) {
+		return true
+	}
+	return s.anomaly.checkRecentSurvey(rest, early)
 }
 
 // checkRecentSurvey reports whether a recent survey has examined about as much excess (to within
@@ -52,10 +64,10 @@ func (e *anomaly) checkRecentSurvey(excess, margin signature.Rate) bool {
 	return false
 }
 
-// ratesWithoutDownloads returns the rate of each traffic class in p, without the largest flows of
-// full-sized packets. If the line has free capacity (hasRoom), it also omits full-sized TCP and
-// QUIC packets from servers, and the acknowledgements of the largest uploads.
-func ratesWithoutDownloads(p sampleWindow, hasRoom bool) (rates [classCount]signature.Rate) {
+// withoutDownloads returns the samples in p, without the largest flows of full-sized packets. If the
+// line has free capacity (hasRoom), it also omits full-sized TCP and QUIC packets from servers, and
+// the acknowledgements of the largest uploads.
+func withoutDownloads(p sampleWindow, hasRoom bool) (others []*sample) {
 	type connection struct {
 		source   [16]byte
 		from, to uint16
@@ -80,8 +92,8 @@ func ratesWithoutDownloads(p sampleWindow, hasRoom bool) (rates [classCount]sign
 		mayBeDownload := hasRoom && s.Length >= signature.FullDatagram && s.SrcPort < s.DstPort
 		served := mayBeDownload && flow.IsServicePort(s.SrcPort) && s.isResponsive()
 		if !large && !served {
-			rates[s.class] = rates[s.class].Plus(s.volume().Times(1 / p.Seconds))
+			others = append(others, s)
 		}
 	}
-	return rates
+	return others
 }

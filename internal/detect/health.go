@@ -23,6 +23,7 @@ type referenceTraffic struct {
 	latest sampleWindow
 	// handshakes holds the SYN-ACKs that answered the customer's own connection attempts.
 	handshakes sampleWindow
+	services   *knownServices // nil if there are few samples
 	load       signature.Rate // rate of all traffic
 	newFlows   float64        // new flows per second
 	// maxSpan is the span, in seconds, of the longest flow record in responsive.
@@ -52,6 +53,7 @@ func (d *Detector) captureReference(s *customerState) {
 		load = load.Plus(rate)
 		variance += rate.Bits * rate.Bits
 	}
+	ref.services = newKnownServices(all)
 	// The baseline has more samples, so its load is used unless the recent load clearly differs. If
 	// both agree and the recent samples are few, the baseline's samples are added to them.
 	deviation := math.Abs(load.Bits-ref.load.Bits) / math.Sqrt(variance)
@@ -154,6 +156,10 @@ func (s *sample) isResponsive() bool {
 		// This fast path handles most samples without converting them.
 		return true
 	}
+	const udp, quicPort = 17, 443
+	if hasHeader && s.Protocol == udp {
+		return s.SrcPort == quicPort || s.DstPort == quicPort
+	}
 	expanded := s.toSignatureSample()
 	return expanded.HasCongestionControl()
 }
@@ -234,11 +240,13 @@ func compareWindows(before, now sampleWindow, selected func(*sample) bool) trend
 		if !selected(s) {
 			continue
 		}
-		if _, known := index[s.service()]; !known {
-			index[s.service()] = len(counts)
+		at, known := index[s.service()]
+		if !known {
+			at = len(counts)
+			index[s.service()] = at
 			counts = append(counts, count{})
 		}
-		c := &counts[index[s.service()]]
+		c := &counts[at]
 		packets := float64(s.Weight) * now.Seconds / before.Seconds
 		c.before += packets
 		c.load += s.volume().WireBits() / before.Seconds

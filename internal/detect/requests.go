@@ -3,7 +3,28 @@ package detect
 import (
 	"net/netip"
 	"slices"
+
+	"github.com/tidegate/tidegate/bgp/flowspec"
+	"github.com/tidegate/tidegate/internal/traffic/signature"
 )
+
+// mayHaveUnrequestedResponses reports whether the customer receives many DNS responses or SYN-ACKs,
+// and its outbound samples could show that it has not requested them.
+func (a *analysis) mayHaveUnrequestedResponses() bool {
+	if !a.customer.seesBothDirections() {
+		return false
+	}
+	const udp = 17
+	const synAck = uint8(flowspec.SYN | flowspec.ACK)
+	var responses []*sample
+	for i := range a.current.Samples {
+		x := &a.current.Samples[i]
+		if x.TCPFlags&synAck == synAck || (x.Protocol == udp && signature.IsAmplifierPort(x.SrcPort)) {
+			responses = append(responses, x)
+		}
+	}
+	return rateOf(responses, a.current.Seconds).Reaches(a.customer.threshold.Times(campaignMemberShare))
+}
 
 // withoutForgedRequests removes from the outbound samples the requests to other customers that do
 // not explain the current traffic, because most responses from their port come from elsewhere. The
