@@ -61,10 +61,9 @@ func (d *Detector) newAnalysis(s *customerState) *analysis {
 func (d *Detector) analyze(s *customerState) meterFeedback {
 	e := s.anomaly
 	a := d.newAnalysis(s)
-	a.current = e.inboundWindow(s.chooseWindowLength())
+	a.current, a.outbound, a.peak = s.chooseWindows()
 	a.current.Samples = s.downsampleForAnalysis(a.current.Samples)
-	a.outbound = a.withoutForgedRequests(e.window(a.current.Seconds, func(b *tickSamples) []sample { return b.outbound }))
-	a.peak = e.peakLoadOver(a.current.Seconds)
+	a.outbound = a.withoutForgedRequests(a.outbound)
 	e.load = a.measureLoad()
 
 	line, feedback := a.assessLine()
