@@ -191,6 +191,9 @@ func (d *derivation) partitionExcess(signatures []flowspec.Match, earlier harmFi
 		return false
 	})
 	d.addOrphanFragmentSignatures(&c)
+	if len(unwanted) > 0 {
+		d.addHiddenFragmentSignatures(&c)
+	}
 	return c
 }
 

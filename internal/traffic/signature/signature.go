@@ -424,6 +424,7 @@ func SparesServices(w Window, declared, matches []flowspec.Match) bool {
 func (d *derivation) fillResult(r *Result, c excessPartition) {
 	excess := computeExcess(d.current, d.baseline.samples)
 	rest := excess
+	hidden := hiddenFragments(excess, c.signatures)
 	for _, m := range c.signatures {
 		matched := filterSamples(rest, func(p *annotatedSample) bool { return p.MayMatch(&m) })
 		t := d.traitsOf(matched)
@@ -432,6 +433,9 @@ func (d *derivation) fillResult(r *Result, c excessPartition) {
 		worst, _ := worstServiceLoss(hit)
 		s := Signature{Match: m, Share: min(t.gain, 1-r.Coverage), Attack: t.excess, Legitimate: sumSamples(hit).rate, ServiceShare: worst}
 		s.Unwanted = excessShare(matched, func(p *annotatedSample) bool { return p.unwanted }) > dominantShare
+		if len(matched) == 0 {
+			s.Unwanted = excessShare(hidden, func(p *annotatedSample) bool { return p.MayMatch(&m) }) > dominantShare
+		}
 		s.Recurring = t.recurring && !s.Unwanted && !matched[0].isLaterFragment()
 		r.Signatures = append(r.Signatures, s)
 		r.Coverage += s.Share
