@@ -85,6 +85,7 @@ func (d *Detector) analyze(s *customerState) meterFeedback {
 			attack.early = false
 			a.requestMeterReset(attack)
 		}
+		a.checkYielding(attack)
 		if attack.settingsChanged {
 			a.recheckUnderNewSettings(attack)
 		}
@@ -344,6 +345,7 @@ func (a *analysis) derivationInput(targets []netip.Prefix, link bool, attack *at
 		in.Previous, in.Proposed = attack.rules()
 		in.Evaded = attack.evaded || (a.evadesRules(attack) && a.hasExportDelay())
 		in.Demoted = attack.demoted
+		in.Unyielding = attack.unyielding
 		in.CostlyRefused = attack.costlyRefused
 		in.Without = slices.Concat(in.Without, attack.bannedComponents)
 	}
@@ -517,6 +519,7 @@ func (a *analysis) updateAttack(attack *attackState, g victimGroup, r signature.
 	changed := false
 	if separable {
 		changed = attack.setSignatures(r)
+		attack.takeOverUnyieldingRate()
 	}
 	if rest != nil {
 		rest.Excess = r.Excess

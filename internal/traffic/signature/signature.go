@@ -94,6 +94,9 @@ type Input struct {
 	// Demoted holds the signatures that have harmed a service. Their traffic may be rate-limited,
 	// but not discarded.
 	Demoted []flowspec.Match
+	// Unyielding holds the matches of rate limits whose traffic did measured harm, and then kept its
+	// rate although the limit dropped much of it.
+	Unyielding []flowspec.Match
 	// CostlyRefused is true if no policy accepts proposals that hit a service. A flood that can be
 	// separated from the baseline then gets a proposal of its own, so that its limit is not refused
 	// together with that of another flood.
@@ -436,7 +439,7 @@ func (d *derivation) fillResult(r *Result, c excessPartition) {
 		if len(matched) == 0 {
 			s.Unwanted = excessShare(hidden, func(p *annotatedSample) bool { return p.MayMatch(&m) }) > dominantShare
 		}
-		s.Recurring = t.recurring && !s.Unwanted && !matched[0].isLaterFragment()
+		s.Recurring = t.recurring && !s.Unwanted && !matched[0].isLaterFragment() && !d.isUnyieldingFlood(&t, matched)
 		r.Signatures = append(r.Signatures, s)
 		r.Coverage += s.Share
 	}
