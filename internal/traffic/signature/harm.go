@@ -34,7 +34,8 @@ func (d *derivation) evaluateHarm(t *trafficTraits, load sampleTotals, earlier h
 	causesMeasuredCongestion := blamed && d.Assessment.IsMeasuredAs(congestion.Congested)
 	displacesEarlierTraffic := causesMeasuredCongestion && d.Assessment.Usual >= congestion.Fallen
 	tooEarlyToDecide := d.Learning && mayBeConnections && !displacesEarlierTraffic
-	if tooEarlyToDecide || (d.Brief && !causesMeasuredCongestion) {
+	mayBeHarmlessBurst := d.Brief && !causesMeasuredCongestion && !d.isSpoofedBeyondAnyBurst(t)
+	if tooEarlyToDecide || mayBeHarmlessBurst {
 		return harmless, earlier
 	}
 	// A transfer displaces other traffic on a line of any size, so it does not justify using the
@@ -69,6 +70,15 @@ func (d *derivation) evaluateHarm(t *trafficTraits, load sampleTotals, earlier h
 		return assumedHarm, findings
 	}
 	return harmless, earlier
+}
+
+// isSpoofedBeyondAnyBurst reports whether the traffic is proven to be spoofed, unlike the baseline, and
+// far above the stated capacity. Waiting would then show only that an attack lasts.
+func (d *derivation) isSpoofedBeyondAnyBurst(t *trafficTraits) bool {
+	// The short connections of a flash crowd also seem to have no recurring flows.
+	mayBeCrowd := t.connections && t.fullSize
+	spoofed := d.isUnexpectedFlowless(t) && t.novel && !t.transactions && !mayBeCrowd
+	return spoofed && d.Line.Utilization(d.Line.capAtPeak(t.provenExcess())) > congestion.UnconfirmedMargin
 }
 
 // starvesBaseline reports whether the new traffic t is the cause of a lasting starvation of the
