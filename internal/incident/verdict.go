@@ -52,8 +52,9 @@ const (
 
 const (
 	// OutageLossShare is the share of its traffic above which a service counts as offline if a rule
-	// drops it, even if the rule keeps the line clear. TCP does not survive such loss.
-	OutageLossShare = 0.5
+	// drops it, even if the rule keeps the line clear. On a real line that dropped 29 % of the
+	// packets, no web page loaded, and transfers had 3 % of their rate.
+	OutageLossShare = 0.25
 	noNeed          = pb.IncidentNeed_INCIDENT_NEED_UNSPECIFIED
 )
 
