@@ -39,7 +39,7 @@ type suspectNetwork struct {
 	destination       netip.Addr // destination of the latest sample
 	// checkedSamples is the number of samples at which the network was last queued for a check.
 	checkedSamples int
-	// analyzed is true once the network needs no further check, until its suspect samples pause.
+	// analyzed is true once the network needs no further check, until its suspect samples subside.
 	analyzed bool
 }
 
@@ -88,7 +88,8 @@ func (t *suspectTally) startTick() {
 		if n.current.samples == 0 {
 			delete(t.networks, id)
 		}
-		*n = suspectNetwork{previous: n.current, analyzed: n.analyzed}
+		continues := n.current.samples+n.previous.samples >= signature.MinSamples
+		*n = suspectNetwork{previous: n.current, analyzed: n.analyzed && continues}
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/internal/flow/decode"
 	"github.com/tidegate/tidegate/internal/lab/sim"
+	"github.com/tidegate/tidegate/internal/traffic/signature"
 )
 
 // sendFor passes a fraction of a second of the stream to the detector, and returns the reports of
@@ -25,6 +26,9 @@ func TestUnwantedFloodIsReportedBeforeTheTick(t *testing.T) {
 	w := learnedSimulation(t, "{}")
 	flood := sim.ReflectionFlood()
 	first := wantDefended(t, w.sendFor(time.Second/3, host, flood), host, flood)
+	if len(w.inbox.suspects.wake) == 0 {
+		t.Error("the samples did not wake Run")
+	}
 	if first.RenewOnly {
 		t.Error("the first report only renews a mitigation, want it to start one")
 	}
@@ -129,5 +133,31 @@ func TestEarlyAnalysisLeavesOtherTrafficToTheTick(t *testing.T) {
 	wantNoReports(t, w.sendFor(time.Second/2, prefix("10.1.2.0/24"), sim.ReflectionFlood()))
 	if w.earlyAnalyses != 1 || w.customerStates[0].anomaly != nil {
 		t.Errorf("early analyses = %d, anomaly = %v; want one analysis and no anomaly", w.earlyAnalyses, w.customerStates[0].anomaly)
+	}
+}
+
+// TestTrickleOfSuspectSamplesDoesNotPreventEarlyAnalysis checks that a network is analyzed early
+// again once its suspect samples have subsided, even if they never stop.
+func TestTrickleOfSuspectSamplesDoesNotPreventEarlyAnalysis(t *testing.T) {
+	w := learnedSimulation(t, "{}")
+	trickle := sim.ReflectionFlood()
+	w.inbox.suspects.networks[decode.NetworkID(new(host.Addr().As16()))] = &suspectNetwork{analyzed: true}
+	for range 3 {
+		w.Add(w.clock, flowOf(trickle.RandomPacket(w.random, host, 2000)))
+		wantNoReports(t, w.play(1, host))
+	}
+	wantDefended(t, w.sendFor(time.Second/3, host, sim.ReflectionFlood()), host)
+}
+
+// TestSuspectShortcutAgreesWithFullCheck compares isSuspect with signature.IsSuspectPacket.
+func TestSuspectShortcutAgreesWithFullCheck(t *testing.T) {
+	to := host.Addr().As16()
+	for port := range 1 << 16 {
+		for _, protocol := range []uint8{1, 6, 17} {
+			x := sample{Src: to, Dst: to, Weight: 1, Count: 1, Protocol: protocol, SrcPort: uint16(port), DstPort: 8 << 8, Length: 1500, TCPFlags: uint8(port)}
+			if full := x.toSignatureSample(); x.isSuspect() != signature.IsSuspectPacket(&full) {
+				t.Fatalf("isSuspect(%+v) = %v, want the opposite", x, x.isSuspect())
+			}
+		}
 	}
 }

@@ -42,6 +42,7 @@ func (d *Detector) Run(ctx context.Context, cluster Cluster, file string) error 
 	defer ticker.Stop()
 	nextSave := time.Now().Add(min(d.settings.Learn+firstSaveDelay, saveInterval))
 	var inventory *pb.ListTargetsResponse
+	var earlyTime time.Duration // spent on early analyses since the last tick
 	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
@@ -50,14 +51,20 @@ func (d *Detector) Run(ctx context.Context, cluster Cluster, file string) error 
 		case loads := <-transits:
 			d.SetTransits(loads)
 		case <-d.inbox.suspects.wake:
-			if reports := d.AnalyzeEvidence(time.Now()); len(reports) > 0 {
+			if earlyTime > time.Second-analysisBudget {
+				continue // The next tick must not be delayed.
+			}
+			began := time.Now()
+			if reports := d.AnalyzeEvidence(began); len(reports) > 0 {
 				out.enqueue(reports)
 			}
+			earlyTime += time.Since(began)
 		case <-ticker.C:
 			began := time.Now()
 			d.isTickOverdue = func() bool { return time.Since(began) > analysisBudget }
 			out.enqueue(d.Tick(began))
-			d.busyShare += (min(time.Since(began).Seconds(), 1) - d.busyShare) / busyTicks
+			d.busyShare += (min((time.Since(began)+earlyTime).Seconds(), 1) - d.busyShare) / busyTicks
+			earlyTime = 0
 			if d.now.After(nextSave) {
 				nextSave = d.now.Add(saveInterval)
 				if len(d.handover.leaving) > 0 && inventory != nil {
