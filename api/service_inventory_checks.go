@@ -72,10 +72,13 @@ func sendsQueryInClear(check inventory.HealthCheck) bool {
 // refusableDocumentAdvice names the stored routers, upstreams, scrubbers and exceptions that would be
 // refused if they were sent again. They keep their stored meaning.
 func refusableDocumentAdvice(st *policy.State, clusterASN flowspec.ASN) []*pb.Advice {
-	var routers, upstreams, scrubbers, exceptions []string
+	var routers, upstreams, centres, scrubbers, exceptions []string
 	for u := range st.Upstreams() {
-		if len(st.CheckEdgeRouters(u)) > 0 {
+		if len(st.CheckTags(u)) > 0 {
 			upstreams = append(upstreams, u.Name)
+		}
+		if len(missingSessionCautions(st, u)) > 0 {
+			centres = append(centres, u.Name)
 		}
 	}
 	for r := range st.Routers() {
@@ -98,9 +101,12 @@ func refusableDocumentAdvice(st *policy.State, clusterASN flowspec.ASN) []*pb.Ad
 		collectorhealth.NewAdvice("router_needs_ibgp", routers,
 			"Routers whose documents need iBGP, but which are in another AS than the nodes: %s. "+
 				"They drop or leak routes, and tidegate apply refuses these documents. tidegate peers says what to change."),
-		collectorhealth.NewAdvice("upstream_unfit_for_routers", upstreams,
-			"Upstreams with a tag of another network's AS, or with a diverted prefix that no session of its address family carries: %s. "+
-				"tidegate apply refuses these documents. Use a community of your own AS, and list a neighbour for each family."),
+		collectorhealth.NewAdvice("foreign_tag", upstreams,
+			"Upstreams with a tag of another network's AS, which routes from outside may carry: %s. "+
+				"tidegate apply refuses these documents. Use a community of your own AS."),
+		collectorhealth.NewAdvice("diversion_without_session", centres,
+			"Scrubbing centres that lack a session for an address family of their prefixes: %s. "+
+				"A diversion of those prefixes is refused. tidegate upstream list says what to change."),
 		collectorhealth.NewAdvice("health_check_in_clear", scrubbers,
 			"Scrubbers whose health check sends a query, which may hold a token, in clear: %s. "+
 				"tidegate apply refuses these documents. Use https, or remove the query."),

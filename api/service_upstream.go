@@ -13,6 +13,7 @@ import (
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/internal/convert"
 	"github.com/tidegate/tidegate/api/internal/delivery"
+	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/bgp/wanted"
 	"github.com/tidegate/tidegate/internal/display"
 	"github.com/tidegate/tidegate/internal/incident"
@@ -186,6 +187,7 @@ func (s *upstreamService) upstreamStatuses(ctx context.Context, loads []record.L
 		}
 		one.Incident = s.circuitIncident(u.Name)
 		one.Request = s.currentProviderProgress(st, u, loads)
+		cautions = append(cautions, missingSessionCautions(st, u)...)
 		one.Caution = strings.Join(cautions, "; ")
 		for _, r := range asked[u.Name][:min(len(asked[u.Name]), maxListedRoutes)] {
 			one.Asked = append(one.Asked, upstreamRouteProto(r))
@@ -193,6 +195,16 @@ func (s *upstreamService) upstreamStatuses(ctx context.Context, loads []record.L
 		out.Upstreams = append(out.Upstreams, one)
 	}
 	return out
+}
+
+// missingSessionCautions names the address families whose prefixes a scrubbing centre cannot get.
+func missingSessionCautions(st *policy.State, u *inventory.Upstream) (cautions []string) {
+	for _, f := range []flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
+		if problem, fix := st.MissingSession(u, f); problem != "" {
+			cautions = append(cautions, problem+": "+fix)
+		}
+	}
+	return cautions
 }
 
 // circuitIncident returns the latest incident of the circuit to an upstream, or nil if the circuit

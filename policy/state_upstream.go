@@ -206,7 +206,11 @@ func (s *State) AwaitedCircuits(m *record.Mitigation) []string {
 	return out
 }
 
-// CheckEdgeRouters returns the conflicts between an upstream and the documents of its routers.
-func (s *State) CheckEdgeRouters(d *inventory.Upstream) []reason.Violation {
-	return s.inv.CheckEdgeRouters(d)
+// CheckTags returns a violation for each tag of an upstream that belongs to another network.
+func (s *State) CheckTags(d *inventory.Upstream) []reason.Violation { return s.inv.CheckTags(d) }
+
+// MissingSession returns the reason why no route of family f can reach a scrubbing centre, and the
+// remedy, or empty strings.
+func (s *State) MissingSession(d *inventory.Upstream, f flowspec.Family) (problem, fix string) {
+	return s.inv.MissingSession(d, f)
 }

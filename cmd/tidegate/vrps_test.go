@@ -40,7 +40,7 @@ func TestNewDiversionPrefixOrOriginNeedsRPKIData(t *testing.T) {
 		{"another origin", strings.Replace(documents, "asn: 65001,", "asn: 65002,", 1), apply, 3, refusal},
 		{"a plan of a prefix without a ROA", legacy, []string{"plan", "-f", "-", "--vrps", vrps}, 0, "no ROA covers 100.64.1.0/24"},
 		{"an unconfirmed apply of it", legacy, []string{"apply", "-f", "-", "--vrps", vrps}, 3, "confirm it with --allow-no-roa"},
-		{"a confirmed apply", legacy, []string{"apply", "-f", "-", "--vrps", vrps, "--allow-no-roa"}, 0, "1 document"},
+		{"a confirmed apply", legacy, []string{"apply", "-f", "-", "--vrps", vrps, "--allow-no-roa"}, 0, "1 changed"},
 		{"the same again", legacy, []string{"apply", "-f", "-", "--vrps", vrps}, 0, "no ROA covers"},
 		{"a stated origin", strings.Replace(legacy, "asn: 64520,", "asn: 64520, origin_asn: 64520,", 1), apply, 3, refusal},
 		{"a start", "", []string{"mitigation", "start", "--target", "100.64.0.7", "--upstream", "centre", "--reason", "full"}, 0, "ROA is not checked"},

@@ -31,8 +31,7 @@ import (
 //   - The routers of an upstream exist and carry upstream routes. Two upstreams share neither a tag
 //     nor a BGP neighbour.
 //   - An upstream's tags belong to the AS of its routers, or to a private AS.
-//   - A scrubbing centre's prefixes can be diverted, it has a session for each of their families,
-//     and its routers carry no blackhole routes.
+//   - A scrubbing centre's prefixes can be diverted, and its routers carry no blackhole routes.
 //   - The aggregates of two Network documents do not overlap.
 //   - The canary router of the safeguards, if set, exists and is neither a provider's peer nor a
 //     route reflector.

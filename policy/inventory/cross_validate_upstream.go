@@ -21,7 +21,7 @@ func (c *crossValidator) validateUpstreams() {
 		c.validateDiversions(d)
 		isTouched := func(e UpstreamRouter) bool { return c.touched[DocumentRef{KindRouter, e.Router}] }
 		if c.touched[d.Ref()] || slices.ContainsFunc(d.Routers, isTouched) {
-			c.violations = append(c.violations, c.inv.CheckEdgeRouters(d)...)
+			c.violations = append(c.violations, c.inv.CheckTags(d)...)
 		}
 		for i, e := range d.Routers {
 			if c.touched[d.Ref()] || c.touched[DocumentRef{KindRouter, e.Router}] {

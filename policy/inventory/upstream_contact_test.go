@@ -37,21 +37,21 @@ func TestProviderContactIsValidated(t *testing.T) {
 	}
 }
 
-// TestUpstreamMustSuitItsRouters checks that a foreign tag is refused, and so is a diverted prefix that
-// no session could carry.
+// TestUpstreamMustSuitItsRouters checks that a foreign tag is refused, and that a plan names each
+// diverted family that no session could carry.
 func TestUpstreamMustSuitItsRouters(t *testing.T) {
 	const ipv4, ipv6 = "198.51.100.17", "2001:db8::17"
 	for name, row := range map[string]struct {
 		tag        string
 		routerIPv6 bool
 		neighbours []string
-		field      string
+		want       string // the violated field, or the missing family
 	}{
 		"both families":         {"64500:1", true, []string{ipv4, ipv6}, ""},
 		"an unstated neighbour": {"64500:1", true, []string{""}, ""},
-		"no IPv6 neighbour":     {"64500:1", true, []string{ipv4}, "diverts[1]"},
-		"no IPv4 neighbour":     {"64500:1", true, []string{ipv6}, "diverts[0]"},
-		"a router without IPv6": {"64500:1", false, []string{ipv4, ipv6}, "diverts[1]"},
+		"no IPv6 neighbour":     {"64500:1", true, []string{ipv4}, "IPv6"},
+		"no IPv4 neighbour":     {"64500:1", true, []string{ipv6}, "IPv4"},
+		"a router without IPv6": {"64500:1", false, []string{ipv4, ipv6}, "IPv6"},
 		"a private tag":         {"64999:1", true, []string{""}, ""},
 		"a foreign tag":         {"3320:1", true, []string{""}, "tag"},
 	} {
@@ -74,8 +74,13 @@ func TestUpstreamMustSuitItsRouters(t *testing.T) {
 		for _, v := range inv.Check([]DocumentRef{centre.Ref()}) {
 			fields = append(fields, v.Field)
 		}
-		if strings.Join(fields, " ") != row.field {
-			t.Errorf("%s: violations of the fields %q, want %q", name, fields, row.field)
+		for _, caution := range inv.Cautions([]DocumentRef{centre.Ref()}) {
+			if _, rest, found := strings.Cut(caution, "no session with it carries "); found {
+				fields = append(fields, rest[:len("IPv4")])
+			}
+		}
+		if strings.Join(fields, " ") != row.want {
+			t.Errorf("%s: got problems with %q, want %q", name, fields, row.want)
 		}
 	}
 }

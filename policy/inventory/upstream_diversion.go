@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/tidegate/tidegate/bgp/community"
+	"github.com/tidegate/tidegate/bgp/flowspec"
 	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/space"
 )
@@ -129,7 +130,7 @@ func (c *crossValidator) validateDiversionStep(d *Policy, i int, field string) {
 	}
 }
 
-// diversionWarnings returns a warning for each listed prefix that can no longer be diverted, and a
+// diversionWarnings returns a warning for each listed prefix that cannot be diverted, and a
 // reminder of the ROAs for each scrubbing centre among the changed documents refs.
 func (inv *Inventory) diversionWarnings(refs []DocumentRef) []string {
 	var out []string
@@ -137,6 +138,11 @@ func (inv *Inventory) diversionWarnings(refs []DocumentRef) []string {
 		for _, p := range d.Diverts {
 			if obstacle := inv.DiversionObstacle(p); obstacle != "" {
 				out = append(out, fmt.Sprintf("upstream %s cannot scrub one of its prefixes: %s; remove it from diverts", d.Name, obstacle))
+			}
+		}
+		for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
+			if problem, fix := inv.MissingSession(d, f); problem != "" {
+				out = append(out, problem+", so their diversion will be refused: "+fix)
 			}
 		}
 		if d.Scrubs() && slices.Contains(refs, d.Ref()) {

@@ -11,10 +11,9 @@ import (
 	"github.com/tidegate/tidegate/policy/space"
 )
 
-// CheckEdgeRouters returns a violation for each tag of d that belongs to another network, and for
-// each address family that d diverts without a session that could carry its routes. A stored document
-// can have such violations. The result is empty if a router is unknown, which Check reports.
-func (inv *Inventory) CheckEdgeRouters(d *Upstream) []reason.Violation {
+// CheckTags returns a violation for each tag of d that belongs to another network. A stored document
+// can have such tags. The result is empty if a router is unknown, which Check reports.
+func (inv *Inventory) CheckTags(d *Upstream) []reason.Violation {
 	var edgeASNs []flowspec.ASN
 	for _, e := range d.Routers {
 		r, ok := inv.Router(e.Router)
@@ -33,24 +32,23 @@ func (inv *Inventory) CheckEdgeRouters(d *Upstream) []reason.Violation {
 				fmt.Sprintf("write an unused community of AS %d, and generate the routers' configuration again", edgeASNs[0]))
 		}
 	}
-	for _, f := range [...]flowspec.Family{flowspec.IPv4, flowspec.IPv6} {
-		i := slices.IndexFunc(d.Diverts, func(p netip.Prefix) bool { return space.FamilyOf(p) == f })
-		carries := func(e UpstreamRouter) bool { return inv.sessionCarries(e, f) }
-		if i >= 0 && !slices.ContainsFunc(d.Routers, carries) {
-			c.addViolation(indexedField("diverts", i),
-				fmt.Sprintf("no session with the scrubbing centre carries %s, so the route for %s would not reach it", f, d.Diverts[i]),
-				fmt.Sprintf("list the centre's %s neighbour in routers, and set %s in that router's document", f, discardFieldName(f)))
-		}
-	}
 	return c.violations
 }
 
-// sessionCarries reports whether the edge router gets routes of family f, and can pass them to the
-// neighbour. A neighbour that is not stated may be of either family.
-func (inv *Inventory) sessionCarries(e UpstreamRouter, f flowspec.Family) bool {
-	r, known := inv.Router(e.Router)
-	neighbour, err := netip.ParseAddr(e.Neighbour)
-	return known && r.Speaks(f) && (err != nil || neighbour.Is4() == (f == flowspec.IPv4))
+// MissingSession returns the reason why no route of family f can reach the scrubbing centre d, and the
+// remedy. Both are empty if a session can carry such routes, or if d diverts none.
+func (inv *Inventory) MissingSession(d *Upstream, f flowspec.Family) (problem, fix string) {
+	carries := func(e UpstreamRouter) bool {
+		r, known := inv.Router(e.Router)
+		neighbour, err := netip.ParseAddr(e.Neighbour) // An unstated one may be of either family.
+		return known && r.Speaks(f) && (err != nil || neighbour.Is4() == (f == flowspec.IPv4))
+	}
+	isOfFamily := func(p netip.Prefix) bool { return space.FamilyOf(p) == f }
+	if !slices.ContainsFunc(d.Diverts, isOfFamily) || slices.ContainsFunc(d.Routers, carries) {
+		return "", ""
+	}
+	return fmt.Sprintf("upstream %s cannot scrub its %s prefixes, because no session with it carries %[2]s", d.Name, f),
+		fmt.Sprintf("list the centre's %s neighbour in routers, and set %s in that router's document", f, discardFieldName(f))
 }
 
 // isPrivateASN reports whether n is in one of the private-use ASN ranges (RFC 6996).

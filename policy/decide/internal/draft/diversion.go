@@ -80,7 +80,11 @@ func CheckDiversion(s *policy.State, a attack.Action, targets []netip.Prefix) (p
 			return nil, nil, &UpstreamRefusal{reason.UpstreamUnfit, obstacle, "use FlowSpec rules, or ask the transit provider for a filter"}
 		}
 	}
-	edges, refusal = edgeRoutersOf(s, d, space.FamilyOf(targets[0]))
+	family := space.FamilyOf(targets[0])
+	edges, refusal = edgeRoutersOf(s, d, family)
+	if problem, fix := s.MissingSession(d, family); refusal == nil && problem != "" {
+		return nil, nil, &UpstreamRefusal{reason.UpstreamUnfit, problem, fix}
+	}
 	return prefixes, edges, refusal
 }
 
