@@ -86,7 +86,7 @@ func (s *transitService) analyzeTransit(ctx context.Context, req *pb.AnalyzeTran
 	if out.GetRequest() != "" {
 		out.Notes = append(out.Notes, s.requestNotes(u, request.Requester)...)
 	}
-	if analysis.Unknown != "" && out.GetRequest() != "" {
+	if analysis.Unknown != "" && len(out.GetFilters()) > 0 {
 		out.Notes = append(out.Notes, "the request contains only the rules against reported attacks on official prefixes, because "+analysis.Unknown)
 	}
 	return out, nil

@@ -35,12 +35,16 @@ type shell struct {
 	env    map[string]string // additional environment variables
 }
 
-// newShell starts a single node that runs until the test ends, and returns a shell for it.
-func newShell(t *testing.T) *shell {
+// newShell starts a single node that runs until the test ends, and returns a shell for it. The
+// functions may change the node's configuration.
+func newShell(t *testing.T, changes ...func(*node.Config)) *shell {
 	t.Helper()
 	cfg := node.Config{
 		Node: "solo", DataDir: filepath.Join(t.TempDir(), "data"), API: "127.0.0.1:0", HTTP: "127.0.0.1:0",
 		BGP: node.BGP{ASN: 65001, RouterID: netip.MustParseAddr("192.0.2.1")}, Cluster: node.Cluster{Name: node.DefaultCluster},
+	}
+	for _, change := range changes {
+		change(&cfg)
 	}
 	up := make(chan node.Addresses, 1)
 	n, err := node.New(cfg, node.Deps{Logger: slog.New(slog.DiscardHandler), Listening: func(a node.Addresses) { up <- a }})

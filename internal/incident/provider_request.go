@@ -106,13 +106,13 @@ func ProviderProgress(s *policy.State, u *inventory.Upstream, load record.LinkLo
 	}
 	congested := true
 	switch {
-	case load.At.IsZero() || u.Capacity == 0:
+	case load.At.IsZero() || load.Present(u).Capacity == 0:
 		out.Circuit = "It is unknown whether the circuit has recovered, because its load is not measured."
-		congested = false
+		congested = circuit != nil && circuit.GetEnded() == nil
 	case s.Fills(load):
 		out.Circuit = "The circuit was full at " + timeOfDay(load.At, now) + "."
 	case circuit.GetEnded() == nil && circuit.GetAssessment().GetAction() == CallProvider:
-		out.Circuit = "The circuit has not recovered: flow samples show floods that fill it at times."
+		out.Circuit = "The circuit was not full at " + timeOfDay(load.At, now) + ", but flow samples still show floods."
 	default:
 		out.Circuit = fmt.Sprintf("The circuit has room: its load was %s at %s.", format.Rate(8*float64(load.Rate)), timeOfDay(load.At, now))
 		congested = false

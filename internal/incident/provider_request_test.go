@@ -46,7 +46,7 @@ func TestCircuitIncidentFollowsARequest(t *testing.T) {
 	} {
 		request.Deliveries = []record.ProviderDelivery{step.delivery}
 		put(&policy.PutProviderRequest{Request: request})
-		flood.BitsPerSecond = (step.gigabits - 2) * 1e9
+		flood.BitsPerSecond = (step.gigabits - 2.9) * 1e9
 		in = w.holdLoad(step.gigabits, 15*time.Second, flood)
 		progress := incident.ProviderProgress(w.State(), u, w.reading(step.gigabits, 0).Load, in, w.now)
 		detailed := w.store.Incident(in.GetId(), false)

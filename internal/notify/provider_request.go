@@ -145,9 +145,9 @@ func (s *ProviderSender) deliver(ctx context.Context, key deliveryKey) {
 			s.record(ctx, key, "", false)
 			return
 		}
-		if d.Problem == "" && ctx.Err() == nil {
+		if problem := mail.OneLine(err.Error()); problem != d.Problem && ctx.Err() == nil {
 			s.deps.Logger.Warn("cannot deliver a request to a provider", "upstream", u.Name, "to", d.Recipient(), "error", err)
-			s.record(ctx, key, mail.OneLine(err.Error()), false)
+			s.record(ctx, key, problem, false)
 		}
 		if sleep.For(ctx, pause) != nil {
 			return
@@ -231,13 +231,20 @@ func (s *ProviderSender) messageID(r *record.ProviderRequest, to string) string 
 	return fmt.Sprintf("request.%s.%x@%s", requestReference(r), sum[:4], s.deps.MailDomain)
 }
 
-// references returns the Message-ID of the first request whose filters still stand, so that the
+// references returns the Message-ID of the first request since the last removal before r, so that the
 // provider's ticket system adds r to that ticket. It returns "" if r is that request.
 func (s *ProviderSender) references(st *policy.State, r *record.ProviderRequest, to string) string {
-	if standing := st.StandingProviderRequests(r.Upstream); len(standing) > 0 && standing[0].Number < r.Number {
-		return "<" + s.messageID(standing[0], to) + ">"
+	first := ""
+	for _, earlier := range st.ProviderRequests(r.Upstream) {
+		switch {
+		case earlier.Number >= r.Number:
+		case !earlier.Remove:
+			first = cmp.Or(first, "<"+s.messageID(earlier, to)+">")
+		case earlier.IsDelivered():
+			first = ""
+		}
 	}
-	return ""
+	return first
 }
 
 // firstMailAddress returns the first mail address in a free text, or "".

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/tidegate/tidegate/policy"
+	"github.com/tidegate/tidegate/policy/attack"
 	"github.com/tidegate/tidegate/policy/decide"
 	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
@@ -22,8 +23,8 @@ func providerWorld(t *testing.T) *world {
 		&inventory.Upstream{Name: "silent", Capacity: gbps})...)
 }
 
-// TestFiltersStandUntilTheirRemovalIsDelivered also checks that a later request ends the attempts to
-// deliver an earlier one, but that an attempt which was under way still counts.
+// TestFiltersStandUntilTheirRemovalIsDelivered also checks that a removal ends the attempts to
+// deliver the filters, but that an attempt which was under way still counts.
 func TestFiltersStandUntilTheirRemovalIsDelivered(t *testing.T) {
 	t.Parallel()
 	w := providerWorld(t)
@@ -36,6 +37,9 @@ func TestFiltersStandUntilTheirRemovalIsDelivered(t *testing.T) {
 	}
 	if !slices.ContainsFunc(d.Changes, auditsFilter) || policy.LevelOf(d.Changes[0]) != policy.Level9 {
 		t.Errorf("changes = %+v, want a request of level 9, and its filter for the audit log", d.Changes)
+	}
+	if d := decide.Decide(w.s, &decide.AskProviderRequest{Upstream: "noc", Text: filterRequest}, policy.Entry{At: w.now, By: w.by}); len(d.Changes) != 2 {
+		t.Errorf("changes of a further request for filters = %+v, want it to leave the first one pending", d.Changes)
 	}
 	w.must(record.Merged, reason.ProviderAsked, &decide.AskProviderRequest{Upstream: "noc", Remove: true, Text: "Subject: Please remove\n"})
 	if first, _ := w.s.ProviderRequest("noc", 1); slices.ContainsFunc(first.Deliveries, record.ProviderDelivery.IsPending) {
@@ -69,5 +73,21 @@ func TestOnlyTheLatestProviderRequestsAreKept(t *testing.T) {
 	}
 	if all := w.s.ProviderRequests("noc"); len(all) != record.MaxProviderRequests || all[0].Number != 3 {
 		t.Errorf("got %d requests from number %d, want %d from number 3", len(all), all[0].Number, record.MaxProviderRequests)
+	}
+}
+
+// TestDiversionNeedsASessionOfItsFamily checks that no diversion starts whose route would stay in the
+// edge router.
+func TestDiversionNeedsASessionOfItsFamily(t *testing.T) {
+	t.Parallel()
+	for neighbour, kind := range map[string]record.VerdictKind{"198.51.100.17": record.Mitigated, "2001:db8::17": record.Refused} {
+		w := diversionWorld(t)
+		d := centre("100.64.0.0/24")
+		d.Routers[0].Neighbour = neighbour
+		w.mustApply(t, d)
+		start := &decide.StartRequest{Targets: pfxs("100.64.0.7/32"), Action: attack.AskUpstream("centre")}
+		if got := w.decide(start).Verdict; got.Kind != kind {
+			t.Errorf("neighbour %s: verdict = %+v, want %s", neighbour, got, verdictName(kind))
+		}
 	}
 }

@@ -87,8 +87,8 @@ func (f *requestFlags) validate(name string) error {
 	return nil
 }
 
-// printsRequest reports whether the request is printed before it is sent. JSON and YAML output consists
-// of one document, which is then the result.
+// printsRequest reports whether the request goes to standard output. JSON and YAML output consists of
+// one document, which is the result if the request is sent.
 func (f *requestFlags) printsRequest(p *output.Printer) bool {
 	return !f.send || p.Format == output.Table
 }
@@ -126,7 +126,10 @@ func (f *requestFlags) sendRequest(ctx context.Context, a *cli.App, c *client.Cl
 			Text: "there is nothing to send now; tidegate upstream show " + shown.upstream + " shows the last request",
 		}}
 	}
-	if len(shown.recipients) > 0 && f.printsRequest(p) {
+	if len(shown.recipients) > 0 {
+		if !f.printsRequest(p) {
+			fmt.Fprint(a.Stderr, shown.text)
+		}
 		fmt.Fprintf(a.Stderr, "\nThis goes to %s.\n", strings.Join(shown.recipients, " and "))
 		if err := confirmOnTerminal(ctx, a, f.yes); err != nil {
 			return err

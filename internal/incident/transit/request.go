@@ -113,6 +113,9 @@ func (a *Analysis) describeFloods() []string {
 			"We receive about " + format.Rate(rate) + " of them; the rate in your network may be much higher.",
 		}
 	}
+	if !a.Attributed && a.Requester.HasOtherCircuits {
+		out = append(out, "We cannot measure this circuit separately, so some of these floods may reach us by other paths.")
+	}
 	if len(earlier) > 0 && len(a.Filters) > 0 {
 		out = append(out, "The filters also cover these vectors, which we have seen in the last hour: "+strings.Join(earlier, ", ")+".")
 	}

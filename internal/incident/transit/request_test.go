@@ -78,6 +78,18 @@ func TestEveryFormatNamesTheRequester(t *testing.T) {
 	}
 }
 
+// TestRequestBlamesNoCircuitWithoutEvidence checks that a request admits it if its floods may be those
+// of another circuit.
+func TestRequestBlamesNoCircuitWithoutEvidence(t *testing.T) {
+	a := analysisOf(t, "dst 192.0.2.0/24 proto 47 => discard")
+	a.Requester.HasOtherCircuits = true
+	for _, a.Attributed = range []bool{false, true} {
+		if text := a.RequestText(); strings.Contains(text, "other paths") == a.Attributed {
+			t.Errorf("samples of this circuit only: %t; want other paths to be mentioned otherwise, got:\n%s", a.Attributed, text)
+		}
+	}
+}
+
 // TestRequestNamesTheVectorsOfEarlierPulses checks that a request names each vector that it filters,
 // although only the last one is running.
 func TestRequestNamesTheVectorsOfEarlierPulses(t *testing.T) {

@@ -24,6 +24,8 @@ type Requester struct {
 	// Neighbours holds the provider's addresses in the BGP sessions on the circuit.
 	Neighbours []string
 	Contact    string
+	// HasOtherCircuits is true if floods can also arrive over the circuit to another upstream.
+	HasOtherCircuits bool
 }
 
 // RequesterOf returns the Requester for the circuit to an upstream. It takes the AS and the contact
@@ -40,6 +42,9 @@ func RequesterOf(s *policy.State, u *inventory.Upstream, node Requester) Request
 	}
 	if len(edgeASNs) == 1 {
 		out.ASN = edgeASNs[0]
+	}
+	for other := range s.Upstreams() {
+		out.HasOtherCircuits = out.HasOtherCircuits || other.Name != u.Name && !other.Scrubs()
 	}
 	for _, e := range u.Routers {
 		if e.Neighbour != "" && !slices.Contains(out.Neighbours, e.Neighbour) {

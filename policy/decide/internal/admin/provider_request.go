@@ -39,7 +39,8 @@ func ProviderDeliveries(u *inventory.Upstream) []record.ProviderDelivery {
 }
 
 // DecideAskProvider evaluates an AskProviderRequest. It abandons the pending deliveries of earlier
-// requests, because filters must not arrive after the request to remove them, or the reverse.
+// requests of the other kind, because filters must not arrive after the request to remove them, or the
+// reverse.
 func DecideAskProvider(s *policy.State, r *AskProviderRequest, e policy.Entry) decision.Decision {
 	u, ok := s.Upstream(r.Upstream)
 	if !ok {
@@ -60,7 +61,7 @@ func DecideAskProvider(s *policy.State, r *AskProviderRequest, e policy.Entry) d
 	var d decision.Decision
 	for _, earlier := range s.ProviderRequests(u.Name) {
 		request.Number = earlier.Number + 1
-		if slices.ContainsFunc(earlier.Deliveries, record.ProviderDelivery.IsPending) {
+		if earlier.Remove != r.Remove && slices.ContainsFunc(earlier.Deliveries, record.ProviderDelivery.IsPending) {
 			d.Changes = append(d.Changes, &policy.PutProviderRequest{Request: superseded(*earlier, e)})
 		}
 	}
