@@ -78,7 +78,7 @@ func TestManualMitigationLifecycleViaFollower(t *testing.T) {
 		Id: "M1", Customer: "uni-a", Origin: "operator", By: "operator/alice", Phase: "active",
 		Targets: []string{"203.0.113.77/32"}, Pieces: []string{"203.0.113.77/32"}, Action: &pb.Action{Rate: "8Mbps"},
 		Routers: []string{"edge1", "edge2"}, RatePerRule: "8Mbps", RateTotal: "16Mbps",
-		Rules: []string{"dst 203.0.113.77/32 proto udp sport 53 => rate 8Mbps"},
+		Rules: []string{"dst 203.0.113.77/32 proto udp sport 53 => rate 8Mbps"}, Matches: []string{"proto udp sport 53"}, OnRequest: true,
 		Prices: []*pb.Price{{Profile: "gobgp", Unit: "routes", Entries: 1, RuleEntries: []uint32{1}, Routers: []*pb.RouterRoom{
 			{Router: "edge1", Rules: 1, RulesStop: 800}, {Router: "edge2", Rules: 1, RulesStop: 800},
 		}}},

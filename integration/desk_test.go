@@ -227,10 +227,10 @@ func TestDeskStartsAndChangesMitigation(t *testing.T) {
 	b.fill("#target", "203.0.113.10")
 	b.fill("#vector", "ntp_amplification")
 	b.fill("[name=rate]", "50Mbps")
-	b.run(waitSubmitButton("Limit to 50Mbps"))
+	b.run(waitSubmitButton("Limit to rate 50Mbps"))
 	b.fill("#reason", "ticket 4711") // The required reason must survive the next preview.
 	b.fill("#life", "95m")
-	b.run(waitSubmitButton("Limit to 50Mbps, vector ntp_amplification to 203.0.113.10 for 1 h 35 min"))
+	b.run(waitSubmitButton("Limit to rate 50Mbps, vector ntp_amplification to 203.0.113.10 for 1 h 35 min"))
 	b.press("Limit to", chromedp.WaitVisible(chromedp.CSS(".works")))
 
 	b.run(chromedp.SendKeys(chromedp.CSS(".find input"), "m1\r"), chromedp.WaitVisible(chromedp.CSS("#mit")))

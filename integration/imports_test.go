@@ -236,7 +236,7 @@ var layers = []layer{
 	{path: "internal/line/ports", may: []string{"internal/traffic/signature", "internal/flow/decode", "proto/tidegate/v1"}},
 	{path: "internal/flow/missingfields", pure: true},
 	{path: "internal/lib/format", pure: true},
-	{path: "internal/display", may: []string{"proto/tidegate/v1"}},
+	{path: "internal/display", may: []string{"proto/tidegate/v1"}, pure: true, libraries: []string{"google.golang.org/protobuf"}},
 	{path: "internal/display/manual"},
 	{path: "internal/config/userinput", may: []string{"bgp/flowspec"}},
 	{path: "internal/importer", may: []string{"bgp/flowspec", "policy/inventory", "policy/reason", "proto/tidegate/v1"}},

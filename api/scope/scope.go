@@ -1,6 +1,6 @@
 // Package scope defines what a customer may see. It removes all other fields, records and error
 // details from the responses to a customer. The interceptors of package api apply it to every call,
-// and reports and emails for customers are built only from messages that have passed it.
+// and reports and emails for customers pass their mitigations, attacks and incidents through it.
 package scope
 
 import (
@@ -205,7 +205,8 @@ func (o *Customer) FilterMitigation(in *pb.Mitigation) *pb.Mitigation {
 		BreakGlassUntil: in.GetBreakGlassUntil(), Spared: in.GetSpared(), Confidence: in.GetConfidence(), Collateral: in.GetCollateral(),
 		FalseAlarm: in.GetFalseAlarm(), Offline: in.GetOffline(), Matches: in.GetMatches(), RateShares: in.GetRateShares(), OnRequest: in.GetOnRequest(),
 	}
-	if len(out.GetTargets()) == 0 { // The reported targets are wider than the customer's prefixes.
+	if len(out.GetTargets()) < len(in.GetTargets()) || len(in.GetTargets()) == 0 {
+		// The reported targets reach beyond the customer's prefixes, but the rules do not.
 		out.Targets = in.GetPieces()
 	}
 	if o.isOwnPrincipal(in.GetBy()) {

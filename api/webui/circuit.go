@@ -68,10 +68,10 @@ func showCircuit(ctx context.Context, api *API, r *pageRequest) (any, error) {
 // Step returns the button for the next action, or nil if there is none.
 func (v *circuitView) Step() *actionButton { return circuitActionButton(v.GetAssessment()) }
 
-// Advice returns the text below that button. It names no command for the request, which the button
-// opens.
+// Advice returns the text below that button. It omits the advice to print the request, which the
+// button opens.
 func (v *circuitView) Advice() string {
-	if v.GetAssessment().GetAction() == incident.CallProvider {
+	if v.GetAssessment().GetAdvice() == incident.ProviderRequestAdvice(v.GetUpstream()) {
 		return "Only the provider can relieve the circuit."
 	}
 	return v.GetAssessment().GetAdvice()

@@ -95,7 +95,7 @@ func RuleWithShare(match string, a *pb.Action, share string) string {
 // so that its text stays the same when other rules are added.
 func Rules(m *pb.Mitigation) []string {
 	rules := slices.Clone(m.GetRules())
-	for i, share := range m.GetRateShares() {
+	for i, share := range m.GetRateShares()[:min(len(rules), len(m.GetRateShares()))] {
 		rules[i] = share.GetMatch() + " => " + SharedLimit(m.GetAction())
 	}
 	return rules

@@ -101,6 +101,8 @@ func (f *Facts) doubtAboutCustomers() string {
 		return "tidegate does not see their traffic"
 	case f.Upstreams == nil:
 		return "the transit circuits could not be checked"
+	case slices.ContainsFunc(f.Upstreams.GetUpstreams(), isUnmeasured):
+		return "a transit circuit is not measured"
 	case f.LinesFailed:
 		return "their lines could not be checked"
 	case f.Attacks.GetUnchecked() != "":

@@ -66,7 +66,8 @@ func Diagnose(f CustomerFacts) *pb.Diagnosis {
 	// A cause that explains the later ones comes first: a flood fills the line, and a full transit
 	// circuit makes every other remedy useless.
 	subjects := []string{CauseTransit, CauseAttack, CauseRules, CauseLine}
-	findings := []finding{f.checkTransit(), f.checkAttacks(), f.checkRules(), f.checkLine()}
+	rules := f.checkRules()
+	findings := []finding{f.checkTransit(), f.checkAttacks(rules), rules, f.checkLine()}
 	if f.ForCustomer {
 		subjects, findings = subjects[1:], findings[1:]
 	}
@@ -131,7 +132,7 @@ func (f *CustomerFacts) checkTransit() finding {
 	return finding{state: FindingOK, text: "not full: " + format.ListAtMost(loads, maxNamed)}
 }
 
-func (f *CustomerFacts) checkAttacks() finding {
+func (f *CustomerFacts) checkAttacks(rules finding) finding {
 	if IsStale(f.Attacks, f.Now) {
 		return finding{
 			state: FindingUnknown, text: "unknown: this node has no current list of attacks from the leader",
@@ -140,7 +141,7 @@ func (f *CustomerFacts) checkAttacks() finding {
 	}
 	worst := WorstPerCustomer(f.Attacks.GetAttacks())
 	if len(worst) > 0 && worst[0].GetStatus() != incident.Over {
-		return f.checkAttack(worst[0])
+		return f.checkAttack(worst[0], rules)
 	}
 	if state := f.Detection.GetState(); state == collectorhealth.Lost || state == collectorhealth.Unknown {
 		return finding{
@@ -157,8 +158,9 @@ func (f *CustomerFacts) checkAttacks() finding {
 	return finding{state: FindingOK, text: "none is reported"}
 }
 
-// checkAttack judges the attack on the customer that needs the most attention.
-func (f *CustomerFacts) checkAttack(a *pb.Attack) finding {
+// checkAttack judges the attack on the customer that needs the most attention, given the result
+// of checkRules.
+func (f *CustomerFacts) checkAttack(a *pb.Attack, rules finding) finding {
 	what := joinNonEmpty(" of ", attack.Vector(a.GetVector()).Words(), format.RateIfKnown(a.GetInboundBitsPerSecond()))
 	what = joinNonEmpty(" on ", what, format.ListAtMost(a.GetTargets(), 1))
 	out := finding{
@@ -172,7 +174,7 @@ func (f *CustomerFacts) checkAttack(a *pb.Attack) finding {
 		out.advice = step{"Follow the attack:", "tidegate attack list --customer " + a.GetCustomer()}
 	}
 	switch {
-	case a.GetStatus() == incident.NeedsYou && a.GetEffect().GetHarms():
+	case a.GetStatus() == incident.NeedsYou && a.GetEffect().GetHarms() && rules.state == FindingProblem:
 		// The rules do the harm, which checkRules reports.
 	case a.GetStatus() == incident.NeedsYou:
 		out.state = FindingProblem

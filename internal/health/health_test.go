@@ -72,7 +72,10 @@ func TestSummarize(t *testing.T) {
 		{"a router refuses rules", func(f *Facts) { f.Peers.Peers[0].Refused = 1 }, Warning, "tidegate rules", allFine},
 		{"the routers are not checked", func(f *Facts) { f.Peers = nil }, Urgent, "tidegate peers", allFine},
 		{"a certificate expires", func(f *Facts) { f.Cluster.Nodes[0].CertificateEnds = after(time.Hour) }, Warning, "tidegate pki renew DIR", allFine},
-		{"a load is unknown", func(f *Facts) { f.Upstreams.Upstreams[0].BitsPerSecond = nil }, Warning, "tidegate upstream list", allFine},
+		{
+			"a load is unknown", func(f *Facts) { f.Upstreams.Upstreams[0].BitsPerSecond = nil }, Warning, "tidegate upstream list",
+			"10 customers are in doubt: a transit circuit is not measured.",
+		},
 		{"a scrubber is down", func(f *Facts) { f.Scrubbers.Scrubbers = []*pb.ScrubberStatus{{State: "down"}} }, Urgent, "tidegate scrubber list", allFine},
 		{"an approval is due", func(f *Facts) { f.Cluster.PendingApprovals = 1 }, Urgent, "tidegate approval list", allFine},
 		{
@@ -151,6 +154,10 @@ func TestDiagnose(t *testing.T) {
 		{"no answer about the transit", func(f *CustomerFacts) { f.Upstreams = nil }, CauseUnknown, "tidegate upstream list"},
 		{"a customer asks", func(f *CustomerFacts) { f.ForCustomer, f.Upstreams = true, nil }, CauseNone, "contact the operator"},
 		{"an attack", func(f *CustomerFacts) { f.Attacks.Attacks = []*pb.Attack{attackOn("a", incident.NeedsYou)} }, CauseAttack, "UDP flood on 192.0.2.1"},
+		{"harm by a rule that has just ended", func(f *CustomerFacts) {
+			f.Attacks.Attacks = []*pb.Attack{attackOn("a", incident.NeedsYou)}
+			f.Attacks.Attacks[0].Effect = &pb.Effect{Harms: true}
+		}, CauseAttack, "needs a person"},
 		{"a stopped attack", func(f *CustomerFacts) { f.Attacks.Attacks = []*pb.Attack{attackOn("a", incident.Protected)} }, CauseNone, "Nothing"},
 		{"an outdated list", func(f *CustomerFacts) { f.Attacks.AsOf = nil }, CauseUnknown, "whether there is an attack"},
 		{"a failed harm check", func(f *CustomerFacts) { f.Attacks.Unchecked = "the flow store failed" }, CauseUnknown, "unnoticed"},

@@ -11,8 +11,7 @@ import (
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
-// maxShownBehind limits the customers without an incident that a report on a period lists for
-// one circuit. The report on the circuit's own incident lists them all.
+// maxShownBehind limits the customers that a report on a period shows for one circuit.
 const maxShownBehind = 10
 
 // Circuit is the incident of a full transit circuit.
@@ -31,6 +30,8 @@ type Circuit struct {
 	// period omits some of those without an incident, and More is their number.
 	Customers []CustomerBehind `json:"customers"`
 	More      int              `json:"more_customers"`
+
+	shown int // limits the customers in HTML and Markdown
 }
 
 // CustomerBehind is a customer behind a full circuit. Its minutes are those that lie both in the
@@ -40,6 +41,7 @@ type CustomerBehind struct {
 	ID             string   `json:"id"`
 	Name           string   `json:"name"`
 	Incidents      []string `json:"incidents"`
+	Measured       bool     `json:"measured"` // false if there is no incident
 	OfflineMinutes float64  `json:"offline_minutes"`
 	UnknownMinutes float64  `json:"unknown_minutes"`
 }
@@ -67,7 +69,7 @@ func circuitOf(in *pb.Incident, others []*pb.Incident, p incident.Period, now ti
 		}
 		if _, listed := places[other.GetCustomer()]; !listed {
 			places[other.GetCustomer()] = len(out.Customers)
-			out.Customers = append(out.Customers, CustomerBehind{ID: other.GetCustomer(), Name: cmp.Or(other.GetCustomerName(), other.GetCustomer())})
+			out.Customers = append(out.Customers, CustomerBehind{ID: other.GetCustomer(), Name: cmp.Or(other.GetCustomerName(), other.GetCustomer()), Measured: true})
 		}
 		c := &out.Customers[places[other.GetCustomer()]]
 		harmed, unknown := incident.HarmWithin(other, during, now)
@@ -88,12 +90,23 @@ func (api API) addOtherCustomers(ctx context.Context, r *Report) error {
 	if len(r.Circuits) == 0 {
 		return nil
 	}
+	measured := map[[2]string]bool{} // The key is a circuit's incident and a customer.
+	for i := range r.Circuits {
+		c := &r.Circuits[i]
+		c.shown = maxShownBehind
+		if r.Subject != nil {
+			c.shown = maxListedIncidents
+		}
+		for _, behind := range c.Customers {
+			measured[[2]string{c.ID, behind.ID}] = true
+		}
+	}
 	return api.forEachCustomer(ctx, func(doc *pb.Customer) {
 		for i := range r.Circuits {
 			c := &r.Circuits[i]
 			switch {
-			case slices.ContainsFunc(c.Customers, func(listed CustomerBehind) bool { return listed.ID == doc.GetId() }):
-			case r.Subject == nil && len(c.Customers) >= maxShownBehind:
+			case measured[[2]string{c.ID, doc.GetId()}]:
+			case r.Subject == nil && len(c.Customers) >= c.shown:
 				c.More++
 			default:
 				c.Customers = append(c.Customers, CustomerBehind{
@@ -104,9 +117,15 @@ func (api API) addOtherCustomers(ctx context.Context, r *Report) error {
 	})
 }
 
+// Shown returns the customers that fit on the page.
+func (c Circuit) Shown() []CustomerBehind { return c.Customers[:min(len(c.Customers), c.shown)] }
+
+// NotShown returns the number of customers that Shown omits.
+func (c Circuit) NotShown() int { return len(c.Customers) - len(c.Shown()) + c.More }
+
 // OfflineText returns OfflineMinutes as display text.
 func (c CustomerBehind) OfflineText() string {
-	if len(c.Incidents) == 0 {
+	if !c.Measured {
 		return "not measured"
 	}
 	return fmt.Sprintf("%.1f", c.OfflineMinutes)

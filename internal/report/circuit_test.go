@@ -56,7 +56,7 @@ func checkInOrder(t *testing.T, r *Report, f Format, parts ...string) {
 
 func TestReportBeginsWithFullCircuits(t *testing.T) {
 	r := overviewFor(t, fullCircuit()...)
-	want := []CustomerBehind{{ID: "school-b", Name: "School B", Incidents: []string{"I20261102-000100-00000002"}, OfflineMinutes: 4}}
+	want := []CustomerBehind{{ID: "school-b", Name: "School B", Incidents: []string{"I20261102-000100-00000002"}, Measured: true, OfflineMinutes: 4}}
 	if len(r.Circuits) != 1 || r.Overview.Incidents != 3 || r.Overview.Harm.Minutes != 11 {
 		t.Fatalf("circuits = %+v, overview = %+v; want 1 circuit, and 3 incidents with 11 minutes of harm", r.Circuits, r.Overview)
 	}

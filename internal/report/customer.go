@@ -21,8 +21,8 @@ type Customer struct {
 	Foreign []netip.Prefix
 }
 
-// view returns the filter that the API applies to the customer's own calls. A report for a customer
-// therefore has the same contents whether the customer or the staff generate it.
+// view returns the filter that the API applies to the customer's own calls. The staff's copy of a
+// customer's report adds only the sum of the routers' counters.
 func (c Customer) view() *scope.Customer {
 	return &scope.Customer{ID: inventory.CustomerID(c.ID), Space: c}
 }

@@ -69,7 +69,7 @@ func (api API) addSubject(ctx context.Context, r *Report, got *pb.GetIncidentRes
 	for _, e := range in.GetTimeline() {
 		r.Subject.Timeline = append(r.Subject.Timeline, Event{At: e.GetAt().AsTime(), What: e.GetText(), Why: e.GetDetail()})
 	}
-	if mark := in.GetMark(); mark.GetNotAnAttack() && mark.GetBy() != "" {
+	if mark := in.GetMark(); mark.GetNotAnAttack() && q.Customer == "" {
 		r.Subject.Mark = "Marked as a false alarm by " + mark.GetBy() + ": " + mark.GetReason()
 	}
 	if !incident.IsCircuitIncident(in) {

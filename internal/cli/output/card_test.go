@@ -206,7 +206,7 @@ func withLongTexts(s *pb.AttackSummary) *pb.GetAttackResponse {
 	s.Attack.Contradiction = "sampling_rate"
 	s.Attack.Assessment = &pb.Assessment{
 		Sentence: long("status"), Evidence: long("evidence"), Advice: long("advice") + ": tidegate attack show 203.0.113.10/32",
-		Command: "tidegate attack show 203.0.113.10/32",
+		Command: "tidegate attack show 203.0.113.10/32", Action: pb.NextStartRule, Target: "203.0.113.10/32",
 	}
 	return &pb.GetAttackResponse{Summary: s, Missing: []string{long("history")}, Read: &pb.ReadInfo{Node: "n3", Age: durationpb.New(time.Minute)}}
 }

@@ -515,6 +515,7 @@ func goldenCases() map[string]func(p *Printer) error {
 		"over-rate": func(p *Printer) error {
 			m := withdrawnMitigation()
 			m.Action, m.Routers, m.RateTotal = &pb.Action{Rate: "20Mbps"}, nil, ""
+			m.RateShares = sampleMitigation().GetRateShares()
 			return p.Mitigation(&pb.GetResponse{Mitigation: m, Read: read})
 		},
 		"reported": func(p *Printer) error {

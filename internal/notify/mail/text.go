@@ -378,7 +378,7 @@ func mitigationMailData(s *policy.State, l *customerMail, zone *time.Location) M
 		m := ofID[r.ID]
 		a := Attack{
 			ID: r.ID, Targets: r.Targets, Vector: r.Vector, Began: formatTime(r.Began, zone), End: string(m.End), Why: r.End,
-			Action: actionCode(m.Action.Kind), Rules: r.Done, CutOff: m.TakesAll(), Provider: strings.Join(m.Action.Upstream(), ", "),
+			Action: actionCode(m.Action.Kind), Rules: r.Done, CutOff: r.CutOff, Provider: strings.Join(m.Action.Upstream(), ", "),
 			Matches: r.Matches, Manual: r.Manual, Paused: r.Ended == nil && len(m.Rules) == 0, FalseAlarm: r.FalseAlarm,
 		}
 		// A mitigation keeps the name of its first vector, while its rules follow the attack.

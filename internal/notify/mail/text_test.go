@@ -223,7 +223,7 @@ func TestTemplateDataOmitsNestedCustomer(t *testing.T) {
 	own, nested := netip.MustParsePrefix("203.0.113.10/32"), netip.MustParsePrefix("203.0.113.128/25")
 	w.write(&decide.ApplyRequest{Documents: []inventory.Document{&inventory.Customer{ID: "lab", Within: "uni-a", Official: []netip.Prefix{nested}}}})
 	c, _ := w.State().Customer("uni-a")
-	m := &record.Mitigation{ID: 1, Phase: record.Active, Customer: c.ID, Targets: []netip.Prefix{own, nested}}
+	m := &record.Mitigation{ID: 1, Phase: record.Active, Customer: c.ID, Targets: []netip.Prefix{own, nested}, Cut: record.Cut{Pieces: []netip.Prefix{own}}}
 	got := mitigationMailData(w.State(), &customerMail{customer: c, notices: []*record.Waiting{{Mitigation: m}}}, time.UTC).Attacks[0].Targets
 	if want := []string{own.String()}; !slices.Equal(got, want) {
 		t.Errorf("targets = %q, want %q", got, want)

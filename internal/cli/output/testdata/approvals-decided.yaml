@@ -8,6 +8,7 @@ approvals:
   by: operator/alice
   at: '2026-11-23T03:04:05Z'
   until: '2026-11-23T03:19:05Z'
+  targets: []
 - id: A3
   kind: withdraw-all
   status: rejected
@@ -17,6 +18,7 @@ approvals:
   at: '2026-11-23T02:04:05Z'
   decided_by: admin/eve
   decided_at: '2026-11-23T02:14:05Z'
+  targets: []
 read:
   index: 21
   age: 0s

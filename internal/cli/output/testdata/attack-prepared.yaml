@@ -39,6 +39,7 @@ summary:
       evidence: The line is congested (measured by probes); probe loss 55 %.
       action: start_rule
       advice: 'Start the prepared rule: tidegate attack show 203.0.113.10/32'
+      command: tidegate attack show 203.0.113.10/32
   traffic:
     start: '2026-11-23T03:02:05Z'
     step: 10s

@@ -64,6 +64,13 @@ mitigation:
       rules_stop: 800
   spared: []
   near_misses: []
+  offline: []
+  matches: []
+  rate_shares:
+  - match: dst 203.0.113.0/30 proto udp sport 53
+    rate: 10Mbps
+  - match: dst 203.0.113.8/29 proto udp sport 53
+    rate: 10Mbps
 write:
   index: 22
   repeated_request: true

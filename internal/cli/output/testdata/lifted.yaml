@@ -72,6 +72,10 @@ mitigation:
   near_misses:
   - policy: gold
     why: customer uni-a has none of the tags gold
+  offline:
+  - 203.0.113.9/32
+  matches: []
+  rate_shares: []
 read:
   index: 21
   age: 0s

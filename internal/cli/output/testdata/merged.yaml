@@ -26,5 +26,8 @@ mitigation:
   prices: []
   spared: []
   near_misses: []
+  offline: []
+  matches: []
+  rate_shares: []
 write: {}
 still_carried: []

@@ -80,6 +80,10 @@ mitigations:
   near_misses:
   - policy: gold
     why: customer uni-a has none of the tags gold
+  offline:
+  - 203.0.113.9/32
+  matches: []
+  rate_shares: []
 - id: M17
   customer: uni-a
   origin: policy
@@ -153,6 +157,10 @@ mitigations:
   near_misses:
   - policy: gold
     why: customer uni-a has none of the tags gold
+  offline:
+  - 203.0.113.9/32
+  matches: []
+  rate_shares: []
 - id: M17
   customer: uni-a
   origin: policy
@@ -254,6 +262,9 @@ mitigations:
   near_misses:
   - policy: gold
     why: customer uni-a has none of the tags gold
+  offline: []
+  matches: []
+  rate_shares: []
 read:
   index: 21
   age: 0s

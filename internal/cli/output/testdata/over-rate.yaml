@@ -67,6 +67,9 @@ mitigation:
       rules_stop: 800
   spared: []
   near_misses: []
+  offline: []
+  matches: []
+  rate_shares: []
 read:
   index: 21
   age: 0s

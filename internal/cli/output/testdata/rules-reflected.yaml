@@ -14,10 +14,12 @@ rules:
     router: rr1
     state: sent
   kind: flowspec
-  actions: []
+  actions:
+  - discard
   evidence: []
   kept_off: []
   summaries: []
+  match: dst 203.0.113.7/32
 silent: []
 read:
   index: 21

@@ -27,6 +27,7 @@ rules:
   evidence: []
   kept_off: []
   summaries: []
+  match: dst 203.0.113.8/29 proto udp sport 53
 - rule: dst 203.0.113.0/30 proto udp sport 53 => rate 10Mbps
   mitigations:
   - M17
@@ -41,6 +42,7 @@ rules:
   evidence: []
   kept_off: []
   summaries: []
+  match: dst 203.0.113.0/30 proto udp sport 53
 - rule: dst 203.0.113.77/32 => rtbh
   mitigations:
   - M19
@@ -58,6 +60,7 @@ rules:
   evidence: []
   kept_off: []
   summaries: []
+  match: dst 203.0.113.77/32
 silent:
 - node: n3
   since: '2026-11-23T03:03:05Z'

@@ -99,6 +99,9 @@ mitigation:
   near_misses:
   - policy: gold
     why: customer uni-a has none of the tags gold
+  offline: []
+  matches: []
+  rate_shares: []
 read:
   index: 21
   age: 0s

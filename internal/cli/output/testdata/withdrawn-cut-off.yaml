@@ -70,6 +70,9 @@ mitigation:
       rules_stop: 800
   spared: []
   near_misses: []
+  offline: []
+  matches: []
+  rate_shares: []
 write:
   index: 23
 gone_at_latest: '2026-11-23T03:12:05Z'
