@@ -71,7 +71,7 @@ func (v *circuitView) Step() *actionButton { return circuitActionButton(v.GetAss
 // Advice returns the text below that button. It omits the advice to print the request, which the
 // button opens.
 func (v *circuitView) Advice() string {
-	if v.GetAssessment().GetAdvice() == incident.ProviderRequestAdvice(v.GetUpstream()) {
+	if v.GetAssessment().GetAdvice() == incident.ProviderRequestAdvice(v.GetAssessment().GetUpstream()) {
 		return "Only the provider can relieve the circuit."
 	}
 	return v.GetAssessment().GetAdvice()

@@ -69,7 +69,11 @@ mitigation:
   near_misses: []
   offline: []
   matches: []
-  rate_shares: []
+  rate_shares:
+  - match: dst 203.0.113.0/30 proto udp sport 53
+    rate: 10Mbps
+  - match: dst 203.0.113.8/29 proto udp sport 53
+    rate: 10Mbps
 read:
   index: 21
   age: 0s
