@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"os"
 	"os/signal"
+	"sync"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -66,8 +67,10 @@ no tls section, it creates its own certificates on first start and prints how to
 				}
 			}
 			ctx, cancel := context.WithCancel(ctx)
+			var limiting sync.WaitGroup
+			limiting.Go(func() { limitMemory(ctx, memory, deps.Logger) })
+			defer limiting.Wait()
 			defer cancel()
-			go limitMemory(ctx, memory, deps.Logger)
 			n, err := node.New(cfg, deps)
 			if err == nil {
 				err = n.Run(ctx)

@@ -23,9 +23,9 @@ const (
 	// nonHeapBytes is the part of the limit that is left for the program's code, its mapped files and
 	// the Go runtime's own data.
 	nonHeapBytes = 128 << 20
-	// smallHeapBytes is the size up to which the heap may double between two garbage collections. In a
-	// small heap, collecting more often would slow down decisions and save little.
-	smallHeapBytes = 64 << 20
+	// smallHeapsPerLimit gives the size, as a fraction of the limit, up to which a heap is small. A small
+	// heap may double, because collecting more often would slow down decisions and save little.
+	smallHeapsPerLimit = 12
 
 	// The garbage that may accumulate between two collections, as a percentage of the live heap.
 	smallHeapGarbagePercent = 100
@@ -43,10 +43,11 @@ const (
 // garbagePercent returns the setting of the garbage collector that keeps the process within limit
 // bytes, and whether the live heap is small enough for that.
 func garbagePercent(live, limit int64) (percent int, fits bool) {
-	if live <= smallHeapBytes {
+	small := limit / smallHeapsPerLimit
+	if live <= small {
 		return smallHeapGarbagePercent, true
 	}
-	wanted := max(largeHeapGarbagePercent, smallHeapGarbagePercent*smallHeapBytes/live)
+	wanted := max(largeHeapGarbagePercent, smallHeapGarbagePercent*small/live)
 	available := 100 * (limit - nonHeapBytes - live) / live
 	return int(max(min(wanted, available), minGarbagePercent)), available >= minGarbagePercent
 }

@@ -20,11 +20,12 @@ func TestGarbagePercentKeepsHeapWithinLimit(t *testing.T) {
 		fits        bool
 	}{
 		{"before the first collection", 0, 768, 100, true},
-		{"small heap at the lowest limit", 64, minNodeMemory, 100, true},
+		{"small heap", 64, 768, 100, true},
 		{"medium heap", 80, 768, 80, true},
 		{"large heap", 300, 768, 50, true},
 		{"near the limit", 500, 768, 28, true},
 		{"raised limit", 500, 2048, 50, true},
+		{"ample limit", 500, 8192, 100, true},
 		{"no room for the least garbage", 600, 768, 25, false},
 		{"above the limit", 2000, 768, 25, false},
 	} {
