@@ -15,9 +15,9 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/testing/protocmp"
 
+	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/api/auth"
 	"github.com/tidegate/tidegate/api/auth/pki"
-	"github.com/tidegate/tidegate/internal/cli"
 	pb "github.com/tidegate/tidegate/proto/tidegate/v1"
 )
 
@@ -111,12 +111,12 @@ func TestLinksCommandsSendExpectedRequests(t *testing.T) {
 		{"status", "status", 0, "1 of 1 link still sends from its own address.", nil},
 		{"status as JSON", "status|-o|json", 0, `"judged": "2026-12-20"`, nil},
 		{"list", "list|--use|sending,Agreed|--block|links-4", 0, "203.0.113.4/30  uni-a", &pb.ListLinksRequest{
-			Block: "links-4", Uses: []pb.LinkUse{pb.LinkUse_LINK_USE_SENDING, pb.LinkUse_LINK_USE_AGREED}, PageSize: cli.ListPageSize,
+			Block: "links-4", Uses: []pb.LinkUse{pb.LinkUse_LINK_USE_SENDING, pb.LinkUse_LINK_USE_AGREED}, PageSize: api.MaxPage,
 		}},
 		{"an unknown --use", "list|--use|dirty", 2, "use unknown, sending, agreed, clean or filtered", nil},
 		{"an empty --customer", "list|--customer|", 2, "an empty value would select everything", nil},
-		{"--csv with a separator", "list|--csv|--separator|;", 0, "\ufefflink;customer;", &pb.ListLinksRequest{PageSize: cli.ListPageSize}},
-		{"-o csv", "list|-o|csv", 0, "\ufefflink,customer,", &pb.ListLinksRequest{PageSize: cli.ListPageSize}},
+		{"--csv with a separator", "list|--csv|--separator|;", 0, "\ufefflink;customer;", &pb.ListLinksRequest{PageSize: api.MaxPage}},
+		{"-o csv", "list|-o|csv", 0, "\ufefflink,customer,", &pb.ListLinksRequest{PageSize: api.MaxPage}},
 		{"status does not support csv", "status|-o|csv", 2, "write table, wide, json or yaml", nil},
 		{"an invalid separator", "list|--csv|--separator|tab", 2, "is not one character", nil},
 		{"show", "show|203.0.113.4/30", 0, "203.0.113.64/28", nil},

@@ -163,12 +163,15 @@ func (api API) addPeriodSections(ctx context.Context, r *Report, q Query, c Cust
 	return err
 }
 
+// linkPageSize is the largest page that the API allows, because a node sorts all links for each page.
+const linkPageSize = 10_000
+
 // fetchLinkAttacks returns the attacks on links from the day of q.Since to the end of the period,
 // oldest first.
 func (api API) fetchLinkAttacks(ctx context.Context, q Query) ([]LinkAttack, error) {
 	var out []LinkAttack
 	since := q.Since.UTC().Format(time.DateOnly)
-	for req := (&pb.ListLinksRequest{Customer: q.Customer}); ; {
+	for req := (&pb.ListLinksRequest{Customer: q.Customer, PageSize: linkPageSize}); ; {
 		r, err := api.Links.ListLinks(ctx, req)
 		if status.Code(err) == codes.NotFound {
 			// The customer was deleted.

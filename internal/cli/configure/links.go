@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/tidegate/tidegate/api"
 	"github.com/tidegate/tidegate/internal/cli"
 	"github.com/tidegate/tidegate/internal/cli/client"
 	"github.com/tidegate/tidegate/internal/cli/output"
@@ -59,9 +60,10 @@ click only if the separator matches your locale: use ";" where the decimal separ
 				return &client.UsageError{Text: fmt.Sprintf(`--separator %q is not one character; write "," or ";"`, separator)}
 			}
 			return a.WithClient(ctx, func(ctx context.Context, c *client.Client) error {
+				// The node sorts all links for each page, so the pages are as large as possible.
 				pages := cli.Paginate(ctx, func(ctx context.Context, token string) (*pb.ListLinksResponse, error) {
 					return c.Links.ListLinks(ctx, &pb.ListLinksRequest{
-						Customer: req.GetCustomer(), Block: req.GetBlock(), Uses: req.GetUses(), PageSize: cli.ListPageSize, PageToken: token,
+						Customer: req.GetCustomer(), Block: req.GetBlock(), Uses: req.GetUses(), PageSize: api.MaxPage, PageToken: token,
 					})
 				})
 				if csv {
