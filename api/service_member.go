@@ -303,11 +303,35 @@ func (s *clusterService) Backup(req *pb.BackupRequest, stream pb.ClusterService_
 			return err
 		}
 	}
+	// During a mass attack, saving takes longer than a client waits for the next part.
+	if err := sendEmptyPartsDuring(backupStreamWriter{stream}, func() { s.deps.History.Save(true) }); err != nil {
+		return err
+	}
 	out := bufio.NewWriterSize(backupStreamWriter{stream}, backupChunkSize)
 	if _, err := s.writeBackup(out); err != nil {
 		return err
 	}
 	return out.Flush()
+}
+
+// sendEmptyPartsDuring calls work, and writes an empty part every second until work has returned or a
+// write has failed.
+func sendEmptyPartsDuring(parts io.Writer, work func()) error {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		work()
+	}()
+	for {
+		select {
+		case <-done:
+			return nil
+		case <-time.After(time.Second):
+			if _, err := parts.Write(nil); err != nil {
+				return err
+			}
+		}
+	}
 }
 
 // awaitCurrentState returns an error unless this node follows a leader, or does so after the time that

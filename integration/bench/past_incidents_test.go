@@ -43,7 +43,7 @@ func writeHistory(b *testing.B, dir string, size installationSize) (past, circui
 		batch = append(batch, incident.NewHistoryEntry(in))
 		past = in.GetId()
 		if i%1000 == 0 {
-			if err := h.Import(batch); err != nil {
+			if err := h.Merge(batch); err != nil {
 				b.Fatal(err)
 			}
 			batch = nil

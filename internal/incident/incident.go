@@ -332,6 +332,17 @@ func (store *Store) Incident(id string, withSources bool) *pb.Incident {
 	return r.copyWithDetails()
 }
 
+// Details is like Incident without sources, for an incident from a list. Its time does not grow with
+// the number of incidents in memory.
+func (store *Store) Details(brief *pb.Incident) *pb.Incident {
+	store.incidents.mu.Lock()
+	defer store.incidents.mu.Unlock()
+	if _, r := store.incidents.findSame(brief); r != nil {
+		return r.copyWithDetails()
+	}
+	return nil
+}
+
 // IncidentOf returns the ID of the incident to which an attack belongs. It returns "" until Tick
 // has opened that incident.
 func (store *Store) IncidentOf(row *MergedAttack) string {

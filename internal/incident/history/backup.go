@@ -3,6 +3,7 @@ package history
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"context"
 	"crypto/sha256"
@@ -48,16 +49,17 @@ func (w *countingWriter) Write(p []byte) (int, error) {
 // Export writes the history to w for a backup, as a gzip stream of length-delimited entries.
 // Incidents precede mitigations, and both are written newest first. Export stops once the number of
 // bytes written exceeds the given limit. If the export is incomplete, a final entry lists the
-// reasons. Export returns an error only if writing fails.
+// reasons. Export returns an error only if writing fails. Call Save first to include the latest changes.
 func (h *History) Export(w io.Writer, limit int) error {
-	h.Save(true)
 	counter := &countingWriter{Writer: w}
 	out := gzip.NewWriter(counter)
 	var unreadable error
 	for _, kind := range []byte("IM") { // Incident keys begin with I, and mitigation keys with M.
 		key, err := h.previousKey([]byte{kind + 1})
 		for len(key) > 0 && key[0] == kind && counter.written <= limit {
-			if entry := h.encodedEntry(key); entry != nil {
+			entry, failure := h.encodedEntry(key)
+			unreadable = cmp.Or(unreadable, failure)
+			if len(entry) > 0 {
 				if _, err := out.Write(protowire.AppendBytes(nil, entry)); err != nil {
 					return err
 				}
@@ -78,24 +80,26 @@ func (h *History) Export(w io.Writer, limit int) error {
 	return out.Close()
 }
 
-// encodedEntry returns an encoding of what loadEntry returns with sources, or nil if there is no such
-// entry. It copies a stored entry without decoding it, which would take most of an export's time.
-func (h *History) encodedEntry(key []byte) (out []byte) {
+// encodedEntry returns an encoding of what loadEntry returns with sources, which is empty if there is
+// no such entry. It copies a stored entry without decoding it, which would take most of an export's time.
+func (h *History) encodedEntry(key []byte) (out []byte, err error) {
 	h.mu.Lock()
 	isPending := h.pending[string(key)] != nil
 	h.mu.Unlock()
 	if isPending {
-		out, _ = proto.Marshal(h.loadEntry(key, true)) // An entry that cannot be encoded is never stored either.
-		return out
+		return proto.Marshal(h.loadEntry(key, true))
 	}
-	_ = h.file.view(func(tx *bolt.Tx) error { // The method currentProblems reports a read failure.
-		var err error
-		if out, err = readEncodedEntry(tx, key); err != nil && !errors.Is(err, errNotFound) {
+	err = h.file.view(func(tx *bolt.Tx) (err error) {
+		out, err = readEncodedEntry(tx, key)
+		if errors.Is(err, errNotFound) {
+			return nil // The entry has just expired.
+		}
+		if err != nil {
 			h.file.markDamaged(tx.DB())
 		}
-		return nil
+		return err
 	})
-	return out
+	return out, err
 }
 
 // readEncodedEntry is like readEntry with sources, but returns the entry's encoding.
@@ -207,7 +211,7 @@ func (h *History) importFile(ctx context.Context, path string) error {
 		}
 		batch = append(batch, e)
 		if len(batch) == batchSize {
-			err = errors.Join(h.Import(batch), sleep.For(ctx, time.Since(began)))
+			err = errors.Join(h.Merge(batch), sleep.For(ctx, time.Since(began)))
 			batch = nil
 			began = time.Now()
 		}
@@ -217,7 +221,7 @@ func (h *History) importFile(ctx context.Context, path string) error {
 		h.deps.Logger.WarnContext(ctx, "the incident history of the backup is damaged", "error", unreadable)
 		err = h.file.recordTime(damagedKey, h.deps.Now())
 	}
-	if err := errors.Join(err, h.Import(batch)); err != nil {
+	if err := errors.Join(err, h.Merge(batch)); err != nil {
 		return err
 	}
 	return os.Remove(path)

@@ -203,9 +203,9 @@ func writeEntry(tx *bolt.Tx, e *pb.HistoryEntry) error {
 	return errors.Join(err, putMessage(tx, entriesBucket, key, e), bucket(tx, indexBucket).Put(key, x), bucket(tx, changesBucket).Put(x.sequence(), key))
 }
 
-// Import merges copies of entries into the file in batches. It returns an error if the disk
+// Merge merges copies of entries into the file in batches. It returns an error if the disk
 // is nearly full.
-func (h *History) Import(entries []*pb.HistoryEntry) error {
+func (h *History) Merge(entries []*pb.HistoryEntry) error {
 	for some := range slices.Chunk(entries, batchSize) {
 		if err := h.storeBatch(fromElsewhere, some); err != nil {
 			return err

@@ -212,7 +212,7 @@ func (h *History) savePending() (wrote bool, err error) {
 	h.mu.Lock()
 	waiting := slices.Collect(maps.Values(h.pending))
 	h.mu.Unlock()
-	if err := h.Import(waiting); err != nil {
+	if err := h.Merge(waiting); err != nil {
 		return false, err
 	}
 	h.mu.Lock()

@@ -76,7 +76,7 @@ func storeIncidents(t testing.TB, h *History, n int, period time.Duration) []*pb
 		all = append(all, endedIncident(i, time.Hour+period/time.Duration(n)*time.Duration(i)))
 		entries = append(entries, incident.NewHistoryEntry(all[i]))
 	}
-	must(t, h.Import(entries))
+	must(t, h.Merge(entries))
 	return all
 }
 
@@ -160,7 +160,7 @@ func TestSourcesAndIncidentsExpireOnSchedule(t *testing.T) {
 		h = openHistory(t, dir, today.Add(row.days*day))
 		must(t, h.Expire())
 		// The copy may come from a node that was down, or from a backup.
-		must(t, h.Import([]*pb.HistoryEntry{incident.NewHistoryEntry(in)}))
+		must(t, h.Merge([]*pb.HistoryEntry{incident.NewHistoryEntry(in)}))
 		got := h.Incident(in.GetId(), true)
 		if (got != nil) != row.kept || strings.Contains(got.String(), sourceAddress) != row.sources || (len(h.IncompleteReasons(in.GetEnded().AsTime())) == 0) != row.kept {
 			t.Errorf("after %d days: incident = %v, IncompleteReasons() = %q; want kept = %t, sources = %t, and no reasons only if kept",
@@ -182,7 +182,7 @@ func TestPullMakesHistoriesConverge(t *testing.T) {
 	// The two histories hold different changes to one incident: b has followed it for longer, and a
 	// has a mark.
 	want[0].Followed = durationpb.New(time.Hour)
-	must(t, b.Import([]*pb.HistoryEntry{incident.NewHistoryEntry(want[0])}))
+	must(t, b.Merge([]*pb.HistoryEntry{incident.NewHistoryEntry(want[0])}))
 	want[0].Mark = &pb.IncidentMark{NotAnAttack: true, At: timestamppb.New(today)}
 	must(t, a.Mark(want[0].GetId(), want[0].GetMark()))
 	for range 2 {
@@ -198,7 +198,7 @@ func TestPullMakesHistoriesConverge(t *testing.T) {
 	// The peer of a is replaced by a node whose new file holds one further incident.
 	replaced := openHistory(t, t.TempDir(), today)
 	want = append(want, endedIncident(0, 25*day))
-	must(t, replaced.Import([]*pb.HistoryEntry{incident.NewHistoryEntry(want[len(want)-1])}))
+	must(t, replaced.Merge([]*pb.HistoryEntry{incident.NewHistoryEntry(want[len(want)-1])}))
 	pullAll(t, a, replaced) // This pull starts with the cursor of the node that was replaced.
 	pullAll(t, replaced, a)
 	checkSameIncidents(t, want, allIncidents(a))
@@ -212,7 +212,7 @@ func TestExportedHistoryIsRestoredAndLossIsReported(t *testing.T) {
 	h := openHistory(t, t.TempDir(), today)
 	want := storeIncidents(t, h, 450, 20*day)
 	mitigation := &pb.MitigationHistory{Mitigation: 1, Created: timestamppb.New(today), Last: timestamppb.New(today)}
-	must(t, h.Import([]*pb.HistoryEntry{{Entry: &pb.HistoryEntry_Mitigation{Mitigation: mitigation}}}))
+	must(t, h.Merge([]*pb.HistoryEntry{{Entry: &pb.HistoryEntry_Mitigation{Mitigation: mitigation}}}))
 	var whole, cut bytes.Buffer
 	// The second export has the smallest possible size limit, and so is incomplete.
 	must(t, errors.Join(h.Export(&whole, math.MaxInt), h.Export(&cut, 1)))
@@ -395,7 +395,7 @@ func BenchmarkList(b *testing.B) {
 // otherwise.
 func TestHistoryIsIncompleteBeforeFirstRecord(t *testing.T) {
 	h := openHistory(t, t.TempDir(), today)
-	must(t, h.Import([]*pb.HistoryEntry{incident.NewHistoryEntry(endedIncident(0, 7*day))}))
+	must(t, h.Merge([]*pb.HistoryEntry{incident.NewHistoryEntry(endedIncident(0, 7*day))}))
 	for ago, want := range map[time.Duration][]string{6 * day: nil, 30 * day: {"the records begin on 2026-12-26"}} {
 		if got := h.IncompleteReasons(today.Add(-ago)); !slices.Equal(got, want) {
 			t.Errorf("IncompleteReasons(%s ago) = %q, want %q", ago, got, want)
@@ -485,7 +485,7 @@ func TestSourcesOmitSendersOfEarlierFalseAlarm(t *testing.T) {
 	survey := endedIncident(0, day)
 	survey.Sources.Sources[0] = &pb.SampledSource{Address: sourceAddress, Destination: "198.18.0.0", LastSeen: survey.GetEnded()}
 	survey.Attacks = []*pb.AttackSummary{{Attack: &pb.Attack{Targets: survey.GetTargets(), FirstReported: survey.GetBegan()}, Ended: survey.GetEnded()}}
-	must(t, h.Import([]*pb.HistoryEntry{incident.NewHistoryEntry(survey)}))
+	must(t, h.Merge([]*pb.HistoryEntry{incident.NewHistoryEntry(survey)}))
 	for i, want := range []int{1, 2} { // The first pass sets the mark, and the second undoes it.
 		must(t, h.Mark(survey.GetId(), &pb.IncidentMark{NotAnAttack: i == 0, At: &timestamppb.Timestamp{Seconds: int64(i)}}))
 		in := endedIncident(0, time.Hour)
@@ -504,7 +504,7 @@ func TestSourcesOmitSendersOfEarlierFalseAlarm(t *testing.T) {
 // address from the history file within a day of the end of its retention period.
 func TestRunningNodePurgesExpiredSourcesWithinADay(t *testing.T) {
 	h := openHistory(t, t.TempDir(), today)
-	must(t, h.Import([]*pb.HistoryEntry{incident.NewHistoryEntry(endedIncident(0, DefaultKeepSources-time.Minute))}))
+	must(t, h.Merge([]*pb.HistoryEntry{incident.NewHistoryEntry(endedIncident(0, DefaultKeepSources-time.Minute))}))
 	for after := time.Duration(0); after < day; after += expireInterval {
 		h.deps.Now = func() time.Time { return today.Add(after) }
 		must(t, h.Expire())
@@ -527,7 +527,7 @@ func TestSourcesOmitEarlierLegitimateSendersOfUnmarkedIncident(t *testing.T) {
 		earlier.Sources.Sources[0] = &pb.SampledSource{Address: sourceAddress, Destination: "198.18.0.0", LastSeen: earlier.GetEnded()}
 		survey := &pb.Attack{Targets: earlier.GetTargets(), FirstReported: earlier.GetBegan(), Mitigations: earlier.GetFalseAlarms(), WhyCode: earlier.GetWhyCode()}
 		earlier.Attacks = append(earlier.Attacks, &pb.AttackSummary{Attack: survey, Ended: earlier.GetEnded()})
-		must(t, h.Import([]*pb.HistoryEntry{incident.NewHistoryEntry(earlier)}))
+		must(t, h.Merge([]*pb.HistoryEntry{incident.NewHistoryEntry(earlier)}))
 		in := endedIncident(0, time.Hour)
 		in.Sources.Sources = nil
 		for _, address := range []string{"192.0.2.1", sourceAddress} {
@@ -564,7 +564,7 @@ func TestCircuitIncidentsAreListedOnlyOnRequest(t *testing.T) {
 	circuit := endedIncident(1, time.Hour)
 	circuit.Kind = pb.IncidentKind_INCIDENT_KIND_CIRCUIT
 	circuit.Customer = ""
-	must(t, h.Import([]*pb.HistoryEntry{incident.NewHistoryEntry(circuit)}))
+	must(t, h.Merge([]*pb.HistoryEntry{incident.NewHistoryEntry(circuit)}))
 	if got := h.List(Filter{}, 1); len(got) != 0 {
 		t.Errorf("List() without WithCircuits = %v, want nothing", got)
 	}

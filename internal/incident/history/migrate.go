@@ -92,7 +92,7 @@ func (h *History) migrateFile(info fs.FileInfo, read func([]byte) ([]*pb.History
 		h.deps.Logger.Warn("the history of an older version has damaged lines", "file", info.Name(), "lines", damaged)
 		err = h.file.recordTime(damagedKey, h.deps.Now())
 	}
-	err = errors.Join(err, h.Import(entries))
+	err = errors.Join(err, h.Merge(entries))
 	if err != nil {
 		return err
 	}

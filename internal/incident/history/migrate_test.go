@@ -76,7 +76,7 @@ func TestMigrationRecoversLostDetails(t *testing.T) {
 	h := openHistory(t, dir, today)
 	// Recreate what that commit left: the incident without details, and the record that the file
 	// has been migrated.
-	must(t, h.Import([]*pb.HistoryEntry{incident.NewHistoryEntry(incidentOverview(want))}))
+	must(t, h.Merge([]*pb.HistoryEntry{incident.NewHistoryEntry(incidentOverview(want))}))
 	must(t, h.file.update(func(tx *bolt.Tx) error {
 		return putMessage(tx, metaBucket, []byte(summariesFile), timestamppb.New(today))
 	}))
@@ -102,7 +102,7 @@ func migrateAttacks(t *testing.T, h *History, numbers ...int) (id string) {
 		}})
 	}
 	in := incident.FromLegacySummaries(summaries)[0]
-	must(t, h.Import([]*pb.HistoryEntry{incident.NewHistoryEntry(in)}))
+	must(t, h.Merge([]*pb.HistoryEntry{incident.NewHistoryEntry(in)}))
 	return in.GetId()
 }
 

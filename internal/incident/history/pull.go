@@ -177,7 +177,7 @@ func (p *Peer) fetchAndMerge(call Call, req *pb.SyncHistoryRequest) (*pb.SyncHis
 	if err != nil {
 		return nil, err
 	}
-	err = h.Import(r.GetEntries())
+	err = h.Merge(r.GetEntries())
 	if err != nil {
 		for _, e := range r.GetEntries() {
 			// Ongoing incidents and their marks can be updated in memory even if the disk fails.

@@ -115,7 +115,7 @@ func (c *cluster) storeRandomIncident(i int) string {
 		Ended: in.GetEnded(), Sampled: &timestamppb.Timestamp{Seconds: c.Int64N(1000)},
 		Attack: &pb.Attack{AttackId: target, Targets: in.GetTargets(), FirstReported: in.GetBegan(), PeakBitsPerSecond: c.Float64()},
 	}}
-	must(c.t, c.nodes[i].Import([]*pb.HistoryEntry{incident.NewHistoryEntry(in)}))
+	must(c.t, c.nodes[i].Merge([]*pb.HistoryEntry{incident.NewHistoryEntry(in)}))
 	return in.GetId()
 }
 
@@ -149,6 +149,7 @@ func (c *cluster) injectRandomFault(i int) {
 		c.isolated = c.IntN(4) - 1
 	case 2:
 		var b bytes.Buffer
+		h.Save(true)
 		must(c.t, h.Export(&b, math.MaxInt))
 		older := c.backup
 		c.backup = b.Bytes()

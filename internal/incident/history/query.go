@@ -201,7 +201,7 @@ func (h *History) loadEntry(key []byte, withSources bool) *pb.HistoryEntry {
 func (h *History) Attacks(incidents []*pb.Incident, f Filter) iter.Seq2[*pb.AttackSummary, *pb.Incident] {
 	return func(yield func(*pb.AttackSummary, *pb.Incident) bool) {
 		for _, brief := range incidents {
-			in := h.Incident(brief.GetId(), false)
+			in := h.details(brief)
 			selects := f.SelectsAttack
 			if !slices.ContainsFunc(in.GetAttacks(), selects) {
 				// An attack lists only its first targets, so the requested target may be one of the
@@ -221,6 +221,21 @@ func (h *History) Attacks(incidents []*pb.Incident, f Filter) iter.Seq2[*pb.Atta
 	}
 }
 
+// details is like Incident without sources, for an incident from a list. It does not merge the record
+// in memory with the stored one, which is slow. The incident store is given all that is stored.
+func (h *History) details(brief *pb.Incident) *pb.Incident {
+	in := h.deps.Incidents.Details(brief)
+	if in == nil && brief.GetEnded() != nil {
+		in = h.loadEntry([]byte(brief.GetId()), false).GetIncident()
+	}
+	in = incident.Consolidate(nil, in)
+	if in == nil || isDuplicate(in) {
+		return h.Incident(brief.GetId(), false)
+	}
+	in.Sources = nil
+	return in
+}
+
 // Mark records an operator's mark, such as "not an attack", on an incident and saves it. It returns
 // an error if the incident does not exist.
 func (h *History) Mark(id string, mark *pb.IncidentMark) error {
@@ -233,5 +248,5 @@ func (h *History) Mark(id string, mark *pb.IncidentMark) error {
 		return errNotFound
 	}
 	e.GetIncident().Mark = mark
-	return h.Import([]*pb.HistoryEntry{e})
+	return h.Merge([]*pb.HistoryEntry{e})
 }

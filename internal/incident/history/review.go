@@ -56,7 +56,7 @@ func (h *History) reconcileIncidents(s *policy.State) {
 				continue
 			}
 			incident.AddFalseAlarm(in, h.Incident(id, false).GetAttacks(), m)
-			err = errors.Join(err, h.Import([]*pb.HistoryEntry{incident.NewHistoryEntry(in)}))
+			err = errors.Join(err, h.Merge([]*pb.HistoryEntry{incident.NewHistoryEntry(in)}))
 		}
 	}
 	if err != nil { // Retry later. Save reports any problem with the file.
@@ -112,5 +112,5 @@ func (h *History) mergeDuplicate(id, earlierID string) error {
 	moved.Id = in.GetDuplicateOf()
 	moved.DuplicateOf = ""
 	moved.Mark = nil // The mark does not apply to the other attacks of the earlier incident.
-	return h.Import([]*pb.HistoryEntry{incident.NewHistoryEntry(moved), incident.NewHistoryEntry(in)})
+	return h.Merge([]*pb.HistoryEntry{incident.NewHistoryEntry(moved), incident.NewHistoryEntry(in)})
 }
