@@ -66,11 +66,12 @@ no tls section, it creates its own certificates on first start and prints how to
 					deps.Logger.Warn("cannot notify the service manager that the node is ready", "err", err)
 				}
 			}
-			ctx, cancel := context.WithCancel(ctx)
+			// The limit outlasts ctx, because a node that stops saves all its incidents.
+			limited, endLimit := context.WithCancel(context.WithoutCancel(ctx))
 			var limiting sync.WaitGroup
-			limiting.Go(func() { limitMemory(ctx, memory, deps.Logger) })
+			limiting.Go(func() { limitMemory(limited, memory, deps.Logger) })
 			defer limiting.Wait()
-			defer cancel()
+			defer endLimit()
 			n, err := node.New(cfg, deps)
 			if err == nil {
 				err = n.Run(ctx)
