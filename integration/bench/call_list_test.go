@@ -157,7 +157,8 @@ var calls = map[string][]call{
 	"page /links/{link}":                 {{id: "{escaped-link}"}},
 	"page /report":                       {{args: "days=1&as=overview"}, {args: "days=365&customer={customer}"}, {args: "days=30&as=overview", bulk: true}},
 	"page /suggest":                      {{args: "target={target}"}},
-	"page /upstreams/{name}/request":     {{id: "transit"}},
+	"page /upstreams/{id}/request":       {{id: "transit"}},
+	"page /upstreams/{id}/requests":      {{id: "transit"}},
 }
 
 const (
@@ -192,7 +193,7 @@ var untimed = map[string][]string{
 		"POST /v1/detection:forget", "POST /v1/detectors/{detector}:quarantine", "POST /v1/detectors/{detector}:release", "POST /v1/exceptions",
 		"POST /v1/exceptions/{id}:remove", "POST /v1/links:filter", "POST /v1/links:notify", "POST /v1/links:plan", "POST /v1/mitigations:withdraw_all",
 		"POST /v1/qualifications/{router}:finish", "POST /v1/qualifications/{router}:test", "POST /v1/rules/{router}:release", "POST /v1/tokens",
-		"POST /v1/tokens/{name}:revoke",
+		"POST /v1/tokens/{name}:revoke", "POST /v1/transit/requests",
 	},
 	"is timed through its command": {
 		"POST /v1/desk:link", "POST /v1/documents:apply", "POST /v1/documents:apply_parts", "POST /v1/documents:plan", "POST /v1/documents:plan_parts",

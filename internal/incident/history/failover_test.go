@@ -319,7 +319,7 @@ func TestIncidentOfSlowLeaderIsLoadedBesideNewerOnes(t *testing.T) {
 	slow.Tick(f.raft.State(), true, f.now)
 	want := slow.Snapshot()[0].GetId()
 	f.now = f.now.Add(lag)
-	must(t, f.nodes[0].Import(append(slow.CollectUnsavedEntries(true), incident.NewHistoryEntry(endedIncident(7, time.Minute)))))
+	must(t, f.nodes[0].Merge(append(slow.CollectUnsavedEntries(true), incident.NewHistoryEntry(endedIncident(7, time.Minute)))))
 	f.restart(0, func(*History) error { return nil })
 	f.signal(unmitigated, attack.SignalUpdate)
 	f.store(0).Tick(f.raft.State(), true, f.now)
