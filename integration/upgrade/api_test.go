@@ -18,26 +18,24 @@ import (
 var publicPackages = []string{"./api/auth", "./api/client", "./bgp/flowspec", "./policy/ident", "./proto/tidegate/v1"}
 
 // TestExportedAPIStaysBackwardCompatible checks that the public packages keep the exported API of
-// the last release. A name may be removed only if the changelog's upgrade steps mention it.
+// the last release. A name may be removed or change its type only if the changelog's upgrade steps
+// mention it.
 func TestExportedAPIStaysBackwardCompatible(t *testing.T) {
 	changelog, err := os.ReadFile("../../CHANGELOG.md")
 	must(t, err)
 	_, steps, _ := strings.Cut(string(changelog), "### Upgrading from "+Release)
 	old := loadPackages(t, sourceOf(t, Release), publicPackages...)
 	for _, change := range breakingChanges(old, loadPackages(t, "../..", publicPackages...)) {
-		if !isDocumentedRemoval(change, steps) && !isAddedRPC(change) {
-			t.Errorf("incompatible API change since %s: %s; want none, or a removal that CHANGELOG.md names", Release, change)
+		if !isDocumentedChange(change, steps) && !isAddedRPC(change) {
+			t.Errorf("incompatible API change since %s: %s; want none, or one that CHANGELOG.md names", Release, change)
 		}
 	}
 }
 
-// isDocumentedRemoval reports whether a change removes a name that one item of the upgrade steps
+// isDocumentedChange reports whether a change concerns a name that one item of the upgrade steps
 // mentions in code style, together with its package.
-func isDocumentedRemoval(change, steps string) bool {
-	subject, removed := strings.CutSuffix(change, ": removed")
-	if !removed {
-		return false
-	}
+func isDocumentedChange(change, steps string) bool {
+	subject, _, _ := strings.Cut(change, ": ")
 	pkg, name, _ := strings.Cut(path.Base(withoutPointer.Replace(subject)), ".")
 	mention := regexp.MustCompile("[`.]" + regexp.QuoteMeta(name) + "`")
 	return slices.ContainsFunc(strings.Split(steps, "\n- "), func(item string) bool {
@@ -51,8 +49,8 @@ func isAddedRPC(change string) bool {
 	return regexp.MustCompile(`^\./proto/tidegate/v1\.\w+Service(Client|Server)\.\w+: added$`).MatchString(change)
 }
 
-// TestOnlyNamedRemovalsAreDocumented checks which changes an item of the upgrade steps permits.
-func TestOnlyNamedRemovalsAreDocumented(t *testing.T) {
+// TestOnlyNamedChangesAreDocumented checks which changes an item of the upgrade steps permits.
+func TestOnlyNamedChangesAreDocumented(t *testing.T) {
 	const steps = "\n- `bgp/flowspec` has lost `Compiled` and\n  `RuleSet.Adding`.\n- `auth.ExpiryWarning` is gone."
 	for change, want := range map[string]bool{
 		"./bgp/flowspec.Compiled: removed":                 true,
@@ -60,10 +58,11 @@ func TestOnlyNamedRemovalsAreDocumented(t *testing.T) {
 		"./api/auth.ExpiryWarning: removed":                true,
 		"./bgp/flowspec.RuleSet: removed":                  false,
 		"./api/auth.Compiled: removed":                     false,
-		"./bgp/flowspec.Compiled: changed from int to any": false,
+		"./bgp/flowspec.Compiled: changed from int to any": true,
+		"./bgp/flowspec.Match: changed from int to any":    false,
 	} {
-		if got := isDocumentedRemoval(change, steps); got != want {
-			t.Errorf("isDocumentedRemoval(%q) = %t, want %t", change, got, want)
+		if got := isDocumentedChange(change, steps); got != want {
+			t.Errorf("isDocumentedChange(%q) = %t, want %t", change, got, want)
 		}
 	}
 }
