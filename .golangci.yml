@@ -123,6 +123,10 @@ linters:
       - linters: [errcheck]
         path: _test\.go$
         text: ^Error return value is not checked$
+      # The interface policy.Change prescribes the result, also for changes that cannot fail.
+      - linters: [unparam]
+        path: ^policy/
+        text: \.applyTo - result 0
       # A test is easier to read as one function than split up by its branches.
       - linters: [gocyclo]
         path: _test\.go$

@@ -282,7 +282,8 @@ lint-proto: $(TOOLS)/buf
 lint-drift: $(GENERATORS)
 	rm -rf $(GENERATED)
 	$(TOOLS)/buf generate -o $(GENERATED)
-	diff -ru --exclude='*.proto' --exclude='*.yaml' proto $(GENERATED)/proto && diff -u $(OPENAPI) $(GENERATED)/$(OPENAPI) \
+	diff -ru --exclude='*.proto' --exclude='*.yaml' --exclude=clients.go --exclude=values.go proto $(GENERATED)/proto \
+	  && diff -u $(OPENAPI) $(GENERATED)/$(OPENAPI) \
 	  || { echo 'generated code differs: run make generate' >&2; exit 1; }
 	@[ "$$($(GO) list -m $(gateway))" = "$$($(GO) list -modfile=.ci/tools.mod -m $(gateway))" ] \
 	  || { echo '$(gateway): go.mod and .ci/tools.mod must name the same version' >&2; exit 1; }

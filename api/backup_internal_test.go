@@ -2,8 +2,9 @@ package api
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/tidegate/tidegate/internal/testing/faketime"
 )
 
 // partCounter counts the parts of a backup.
@@ -17,7 +18,7 @@ func (p *partCounter) Write(b []byte) (int, error) {
 // TestSlowSaveDoesNotSilenceBackup checks that a client hears from the node every second while the
 // node saves its history, and that the backup waits for the save.
 func TestSlowSaveDoesNotSilenceBackup(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		const saving = time.Minute + time.Millisecond
 		began := time.Now()
 		var parts partCounter

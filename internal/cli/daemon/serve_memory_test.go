@@ -10,6 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/tidegate/tidegate/internal/testing/faketime"
 )
 
 func TestGarbagePercentKeepsHeapWithinLimit(t *testing.T) {
@@ -38,7 +40,7 @@ func TestGarbagePercentKeepsHeapWithinLimit(t *testing.T) {
 // TestLimitMemoryFollowsLiveHeap checks the setting of the running garbage collector while the heap
 // exceeds the limit and afterwards, and that the excess is logged once.
 func TestLimitMemoryFollowsLiveHeap(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		settledPercent := func() uint64 {
 			runtime.GC()
 			time.Sleep(time.Second)

@@ -24,7 +24,7 @@ var amplifiers = sync.OnceValue(func() map[uint16]attack.Vector {
 })
 
 // amplifierPortSet has one bit for each key of amplifiers, and is faster to search.
-var amplifierPortSet = sync.OnceValue(func() *[1 << 16 / 64]uint64 {
+var amplifierPortSet = sync.OnceValue(func() *[1 << 16 / 64]uint64 { //nolint:gochecknoglobals // A constant table.
 	var set [1 << 16 / 64]uint64
 	for port := range amplifiers() {
 		set[port/64] |= 1 << (port % 64)

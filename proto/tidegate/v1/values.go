@@ -1,3 +1,5 @@
+// Package tidegatev1 holds the messages and services of tidegate's public API. All of it is generated
+// from the .proto files, except for [Clients] and the values of string fields.
 package tidegatev1
 
 // These are the values of Mitigation.phase.
