@@ -148,7 +148,9 @@ func TestReplaySourcesMatchLiveCollector(t *testing.T) {
 		}
 		for _, a := range got {
 			w := want[a.Targets[0]]
-			if a.Vector != w.Vector || !a.Start.Equal(w.Start) || math.Abs(a.PeakBits/w.PeakBits-1) > 0.05 || !slices.Equal(a.Rules, w.Rules) {
+			// A replay also reports between the steps at which this test runs the collector's detector.
+			sameStep := !a.Start.After(w.Start) && w.Start.Sub(a.Start) <= time.Second
+			if a.Vector != w.Vector || !sameStep || math.Abs(a.PeakBits/w.PeakBits-1) > 0.05 || !slices.Equal(a.Rules, w.Rules) {
 				t.Errorf("%s: got %+v, want %+v", name, a, w)
 			}
 		}
