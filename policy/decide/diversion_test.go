@@ -245,3 +245,14 @@ func TestDiversionKeepsItsDefaultLifetime(t *testing.T) {
 		})
 	}
 }
+
+// TestDiversionOutlastsUnlistedSession checks that an edit of the centre keeps a running diversion,
+// although the document lists no neighbour of its family.
+func TestDiversionOutlastsUnlistedSession(t *testing.T) {
+	w := diversionWorld(t)
+	w.must(record.Mitigated, reason.Started, upstreamRequest("centre", "100.64.0.7/32"))
+	edited := centre("100.64.0.0/24")
+	edited.Routers[0].Neighbour = "2001:db8::17"
+	w.mustApply(t, edited)
+	expectEqual(t, "routes", "100.64.0.0 at divert-1: centre", upstreamRoutes(w.s))
+}

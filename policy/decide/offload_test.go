@@ -305,6 +305,27 @@ func TestSmallAttackOffloadExpectsNoLoadReduction(t *testing.T) {
 	}
 }
 
+// TestOffloadLearnsItsRateWithoutStatedCapacity checks that the reported speed of the circuit shows
+// whether an attack matters to it.
+func TestOffloadLearnsItsRateWithoutStatedCapacity(t *testing.T) {
+	w := offloadWorld(t, providerPeer(100))
+	u := transitDocs()[1].(*inventory.Upstream)
+	u.FlowSpec = []string{"peer-a"}
+	u.Capacity = 0
+	u.Routers[0].Interface = "et-0/0/1"
+	w.mustApply(t, u)
+	load := w.transitLoad(10 * gbps)
+	load.Speed = 10 * gbps
+	for _, rate := range []flowspec.BytesPerSecond{0, 8 * gbps} {
+		r := w.escalateRequest(load, rate)
+		w.decide(&decide.OffloadRequest{Reports: r.Reports, Loads: r.Loads})
+		w.expectOffloaded(t, "198.51.100.7")
+	}
+	if o := w.mitigation(1).Offloads[0]; o.Relief == 0 {
+		t.Error("Offload.Relief = 0, want the attack's rate")
+	}
+}
+
 // TestOffloadStaysWhenTheVectorChanges checks that the provider keeps the rules for the old vector
 // when the attack is reported with a new one.
 func TestOffloadStaysWhenTheVectorChanges(t *testing.T) {

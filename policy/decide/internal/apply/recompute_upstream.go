@@ -104,9 +104,10 @@ func (r *recomputation) checkUpstreamLimits() reason.Reason {
 }
 
 // revalidateDiversion ends the diversion m unless the new documents still permit all of it, because
-// its routes cannot be narrowed. Otherwise it updates the edge routers of m.
+// its routes cannot be narrowed. Otherwise it updates the edge routers of m. A session that the
+// documents omit ends nothing, because the router may have it all the same.
 func (r *recomputation) revalidateDiversion(m *record.Mitigation, b *lifecycle.RouterBudget) {
-	prefixes, edges, refusal := draft.CheckDiversion(r.after, m.Action, m.Targets)
+	prefixes, edges, refusal := draft.DivertedRoutes(r.after, m.Action, m.Targets)
 	changesOwner := slices.ContainsFunc(m.Targets, func(p netip.Prefix) bool {
 		_, owner, ok := r.after.Owner(p)
 		return !ok || owner.ID != m.Customer

@@ -62,9 +62,23 @@ func (p *Draft) resolveDiversionRouters(s *policy.State) reason.Reason {
 	return reason.Reason{}
 }
 
-// CheckDiversion returns the sorted prefixes that the action a must divert to cover the targets, and
-// the edge routers that pass the routes on. It returns a refusal if the diversion is not possible.
+// CheckDiversion is like DivertedRoutes, but also refuses a diversion that no session with the centre
+// could carry.
 func CheckDiversion(s *policy.State, a attack.Action, targets []netip.Prefix) (prefixes []netip.Prefix, edges []string, refusal *UpstreamRefusal) {
+	prefixes, edges, refusal = DivertedRoutes(s, a, targets)
+	if refusal != nil {
+		return nil, nil, refusal
+	}
+	d, _ := s.Upstream(a.Upstreams)
+	if problem, fix := s.MissingSession(d, space.FamilyOf(targets[0])); problem != "" {
+		return nil, nil, &UpstreamRefusal{reason.UpstreamUnfit, problem, fix}
+	}
+	return prefixes, edges, nil
+}
+
+// DivertedRoutes returns the sorted prefixes that the action a must divert to cover the targets, and
+// the edge routers that pass the routes on. It returns a refusal if the diversion is not permitted.
+func DivertedRoutes(s *policy.State, a attack.Action, targets []netip.Prefix) (prefixes []netip.Prefix, edges []string, refusal *UpstreamRefusal) {
 	d, ok := s.Upstream(a.Upstreams)
 	if !ok || !d.Scrubs() {
 		problem := fmt.Sprintf("there is no scrubbing centre %q", inventory.Clip(a.Upstreams))
@@ -80,11 +94,7 @@ func CheckDiversion(s *policy.State, a attack.Action, targets []netip.Prefix) (p
 			return nil, nil, &UpstreamRefusal{reason.UpstreamUnfit, obstacle, "use FlowSpec rules, or ask the transit provider for a filter"}
 		}
 	}
-	family := space.FamilyOf(targets[0])
-	edges, refusal = edgeRoutersOf(s, d, family)
-	if problem, fix := s.MissingSession(d, family); refusal == nil && problem != "" {
-		return nil, nil, &UpstreamRefusal{reason.UpstreamUnfit, problem, fix}
-	}
+	edges, refusal = edgeRoutersOf(s, d, space.FamilyOf(targets[0]))
 	return prefixes, edges, refusal
 }
 

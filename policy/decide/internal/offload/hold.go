@@ -10,6 +10,7 @@ import (
 	"github.com/tidegate/tidegate/policy/decide/internal/decision"
 	"github.com/tidegate/tidegate/policy/decide/internal/draft"
 	"github.com/tidegate/tidegate/policy/decide/internal/lifecycle"
+	"github.com/tidegate/tidegate/policy/inventory"
 	"github.com/tidegate/tidegate/policy/reason"
 	"github.com/tidegate/tidegate/policy/record"
 	"github.com/tidegate/tidegate/policy/space"
@@ -59,7 +60,7 @@ func removeOffload(m *record.Mitigation, upstream string) {
 // hold starts a probe, and the end of a probe removes the offload. It also updates the expected
 // reduction of the load if the attack has grown. It returns nil if nothing changes. A freeze
 // extends a hold, because the offload could not be restored after a probe.
-func advanceOffloads(s *policy.State, m *record.Mitigation, rate flowspec.BytesPerSecond, e policy.Entry) *record.Mitigation {
+func advanceOffloads(s *policy.State, m *record.Mitigation, rate flowspec.BytesPerSecond, loads []record.LinkLoad, e policy.Entry) *record.Mitigation {
 	next := *m
 	note := func(text string) {
 		next.AddEvent(record.Event{At: e.At, What: record.EventOffloaded, By: e.By, Code: reason.Probe, Text: text})
@@ -74,7 +75,8 @@ func advanceOffloads(s *policy.State, m *record.Mitigation, rate flowspec.BytesP
 			relief := offloadRelief(m, rate)
 			// An offload that began without a known rate must first prove large enough to matter to
 			// the circuit.
-			burdens := o.Relief > 0 || (u.Capacity > 0 && relief >= lifecycle.MinAttackShare*u.Capacity)
+			capacity := presentCapacity(u, loads)
+			burdens := o.Relief > 0 || (capacity > 0 && relief >= lifecycle.MinAttackShare*capacity)
 			if burdens && relief > rerankFactor*o.Relief {
 				o.Relief = relief
 				putOffload(s, &next, o, e)
@@ -96,6 +98,16 @@ func advanceOffloads(s *policy.State, m *record.Mitigation, rate flowspec.BytesP
 		return nil
 	}
 	return &next
+}
+
+// presentCapacity returns what the circuits of an upstream can carry now, or 0 if that is unknown.
+func presentCapacity(u *inventory.Upstream, loads []record.LinkLoad) flowspec.BytesPerSecond {
+	for _, load := range loads {
+		if load.Upstream == u.Name {
+			return load.Present(u).Capacity
+		}
+	}
+	return u.Capacity
 }
 
 // cancelOffload ends an offload of m without a probe, and shortens the lifetime of m to what it

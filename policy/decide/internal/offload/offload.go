@@ -66,7 +66,7 @@ func Decide(s *policy.State, r *Request, e policy.Entry) decision.Decision {
 	var d decision.Decision
 	rates := attackRatesOf(s, r.Reports)
 	for m := range s.Offloaded() {
-		if next := advanceOffloads(s, m, rates[m.ID], e); next != nil {
+		if next := advanceOffloads(s, m, rates[m.ID], r.Loads, e); next != nil {
 			lifecycle.UpdateMitigations(&d, []*record.Mitigation{next})
 		}
 	}
