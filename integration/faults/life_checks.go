@@ -275,6 +275,17 @@ func (l *Life) checkTraffic(ctx context.Context) error {
 	})
 }
 
+// checkToken checks that every node has the named token.
+func (l *Life) checkToken(ctx context.Context, name string) error {
+	return each(l.nodes, func(n *node) error {
+		r, err := pb.NewTokenServiceClient(n.api).ListTokens(ctx, &pb.ListTokensRequest{})
+		if err == nil && !slices.ContainsFunc(r.GetTokens(), func(t *pb.Token) bool { return t.GetName() == name }) {
+			return fmt.Errorf("%s lacks the token %s", n.id, name)
+		}
+		return err
+	})
+}
+
 // checkRevokedTokens checks that no node has a token that is valid although it was revoked.
 func (l *Life) checkRevokedTokens(ctx context.Context) error {
 	return each(l.nodes, func(n *node) error {

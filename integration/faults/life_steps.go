@@ -423,6 +423,9 @@ func (l *Life) backUp(ctx context.Context) error {
 		},
 		func() error { return await(ctx, "the writes on all nodes", l.checkMitigations) },
 		func() error {
+			return await(ctx, "the token on all nodes", func(ctx context.Context) error { return l.checkToken(ctx, token) })
+		},
+		func() error {
 			return l.command(ctx, "cluster", "backup", l.backup.file, "--server", l.randomNode().apiAddress())
 		},
 		func() error { return l.command(ctx, "token", "revoke", token, "--reason", "it has leaked") },
