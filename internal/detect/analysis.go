@@ -61,9 +61,10 @@ func (d *Detector) newAnalysis(s *customerState) *analysis {
 func (d *Detector) analyze(s *customerState) meterFeedback {
 	e := s.anomaly
 	a := d.newAnalysis(s)
-	a.current, a.outbound, a.peak = s.chooseWindows()
+	a.current = e.inboundWindow(s.chooseWindowLength())
 	a.current.Samples = s.downsampleForAnalysis(a.current.Samples)
-	a.outbound = a.withoutForgedRequests(a.outbound)
+	a.outbound = a.withoutForgedRequests(e.window(a.current.Seconds, func(b *tickSamples) []sample { return b.outbound }))
+	a.peak = e.peakLoadOver(a.current.Seconds)
 	e.load = a.measureLoad()
 
 	line, feedback := a.assessLine()
@@ -85,7 +86,6 @@ func (d *Detector) analyze(s *customerState) meterFeedback {
 			attack.early = false
 			a.requestMeterReset(attack)
 		}
-		a.checkYielding(attack)
 		if attack.settingsChanged {
 			a.recheckUnderNewSettings(attack)
 		}
@@ -345,7 +345,6 @@ func (a *analysis) derivationInput(targets []netip.Prefix, link bool, attack *at
 		in.Previous, in.Proposed = attack.rules()
 		in.Evaded = attack.evaded || (a.evadesRules(attack) && a.hasExportDelay())
 		in.Demoted = attack.demoted
-		in.Unyielding = attack.unyielding
 		in.CostlyRefused = attack.costlyRefused
 		in.Without = slices.Concat(in.Without, attack.bannedComponents)
 	}
@@ -519,7 +518,6 @@ func (a *analysis) updateAttack(attack *attackState, g victimGroup, r signature.
 	changed := false
 	if separable {
 		changed = attack.setSignatures(r)
-		attack.takeOverUnyieldingRate()
 	}
 	if rest != nil {
 		rest.Excess = r.Excess

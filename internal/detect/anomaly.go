@@ -255,10 +255,7 @@ func (e *anomaly) window(seconds float64, direction func(*tickSamples) []sample)
 
 // peakLoad holds a customer's highest bit rate, and the highest lower confidence bound of that
 // rate. Both are 0 if peakLoadOver did not need to compute them.
-type peakLoad struct {
-	bits, bound float64
-	lag         int // seconds since the period with the highest rate ended
-}
+type peakLoad struct{ bits, bound float64 }
 
 // peakLoadOver returns the highest load in any period of the given length, with each flow placed at
 // the time when it really ran. A window of that length may show more, because the records in it
@@ -278,10 +275,14 @@ func (e *anomaly) peakLoadOver(seconds float64) (peak peakLoad) {
 		for i := range b.inbound {
 			s := &b.inbound[i]
 			late = late || float64(s.span) > shortSpan
-			end, duration := s.truePeriod(age, b.seconds)
+			duration := max(int(s.span)-int(s.exportDelay), int(b.seconds+0.5), 1)
 			bits := s.volume().Bits / float64(duration)
 			// The sampling errors in the seconds of one flow are fully correlated.
 			variance := bits * bits / float64(s.Count) * float64(min(duration, width))
+			end := int(age+0.5) + int(s.exportDelay)
+			if duration > 1 { // The flow may have ended at the beginning of its tick.
+				end++
+			}
 			end = min(end, len(steps)-1)
 			start := min(end+duration, len(steps)-1)
 			steps[end] = load{steps[end].bits + bits, steps[end].variance + variance}
@@ -302,10 +303,7 @@ func (e *anomaly) peakLoadOver(seconds float64) (peak peakLoad) {
 			mean.bits += second.bits / float64(width)
 			mean.variance += second.variance / float64(width*width)
 		}
-		if mean.bits > peak.bits {
-			peak.bits = mean.bits
-			peak.lag = i
-		}
+		peak.bits = max(peak.bits, mean.bits)
 		peak.bound = max(peak.bound, signature.LowerBound(mean.bits, mean.variance))
 	}
 	return peak

@@ -95,12 +95,6 @@ type attackState struct {
 	bannedComponents []flowspec.ComponentType
 	// demoted lists the discards that were replaced by a rate limit.
 	demoted []flowspec.Match
-	// firstOffered is the rate that was offered to the rate limit when it began, in bits per second,
-	// and congestedLine is true if that traffic was seen to congest the line.
-	firstOffered  float64
-	congestedLine bool
-	// unyielding lists the matches of a rate limit whose traffic has not slowed down.
-	unyielding []flowspec.Match
 	// revision is the reason to report if the next analysis changes the rules.
 	revision string
 	// costlyRefused is true once the cluster has refused a signal of this attack because no policy

@@ -191,9 +191,6 @@ func (d *derivation) partitionExcess(signatures []flowspec.Match, earlier harmFi
 		return false
 	})
 	d.addOrphanFragmentSignatures(&c)
-	if len(unwanted) > 0 {
-		d.addHiddenFragmentSignatures(&c)
-	}
 	return c
 }
 
@@ -302,18 +299,13 @@ func (d *derivation) evaluateCandidateHarm(t *trafficTraits, load sampleTotals, 
 // chooseAction returns the action for a candidate that spares the baseline. Traffic gets a rule
 // only if it does harm: a first backup or a failover is also new, but legitimate.
 func (d *derivation) chooseAction(s *matchSearch, t *trafficTraits, h harmLevel) action {
-	// The rate limit on an unyielding flood hides the harm that it did.
-	unyielding := s.isNarrow() && d.isUnyieldingFlood(t, s.attack)
-	if h == harmless && !unyielding {
+	if h == harmless {
 		return actionNone
 	}
 	matches := s.flowSpecMatches()
 	mayBeKnown := d.Learning || t.familiar
 	expendable := !mayBeKnown && !slices.ContainsFunc(matches, d.overlapsDemoted) && d.baseline.sparesConnections(matches)
 	unseenServices := d.baseline.sparse && !s.isNarrow()
-	if unyielding && expendable {
-		return actionDiscard
-	}
 	return actionFor(h, t.senders, expendable && !unseenServices)
 }
 

@@ -94,9 +94,6 @@ type Input struct {
 	// Demoted holds the signatures that have harmed a service. Their traffic may be rate-limited,
 	// but not discarded.
 	Demoted []flowspec.Match
-	// Unyielding holds the matches of rate limits whose traffic did measured harm, and then kept its
-	// rate although the limit dropped much of it.
-	Unyielding []flowspec.Match
 	// CostlyRefused is true if no policy accepts proposals that hit a service. A flood that can be
 	// separated from the baseline then gets a proposal of its own, so that its limit is not refused
 	// together with that of another flood.
@@ -427,7 +424,6 @@ func SparesServices(w Window, declared, matches []flowspec.Match) bool {
 func (d *derivation) fillResult(r *Result, c excessPartition) {
 	excess := computeExcess(d.current, d.baseline.samples)
 	rest := excess
-	hidden := hiddenFragments(excess, c.signatures)
 	for _, m := range c.signatures {
 		matched := filterSamples(rest, func(p *annotatedSample) bool { return p.MayMatch(&m) })
 		t := d.traitsOf(matched)
@@ -436,10 +432,7 @@ func (d *derivation) fillResult(r *Result, c excessPartition) {
 		worst, _ := worstServiceLoss(hit)
 		s := Signature{Match: m, Share: min(t.gain, 1-r.Coverage), Attack: t.excess, Legitimate: sumSamples(hit).rate, ServiceShare: worst}
 		s.Unwanted = excessShare(matched, func(p *annotatedSample) bool { return p.unwanted }) > dominantShare
-		if len(matched) == 0 {
-			s.Unwanted = excessShare(hidden, func(p *annotatedSample) bool { return p.MayMatch(&m) }) > dominantShare
-		}
-		s.Recurring = t.recurring && !s.Unwanted && !matched[0].isLaterFragment() && !d.isUnyieldingFlood(&t, matched)
+		s.Recurring = t.recurring && !s.Unwanted && !matched[0].isLaterFragment()
 		r.Signatures = append(r.Signatures, s)
 		r.Coverage += s.Share
 	}

@@ -180,8 +180,6 @@ func (d *derivation) conclusionText(r *Result, samples []*annotatedSample) strin
 	text := " It overloads the customer."
 	if excessShare(samples, func(p *annotatedSample) bool { return p.unwanted }) > dominantShare {
 		text = " Nobody asks for such traffic."
-	} else if t := d.traitsOf(samples); d.isUnyieldingFlood(&t, samples) {
-		text = " It goes to a port without a service, and did not slow down under a rate limit."
 	} else if transit != "" {
 		text = " It overloads " + bottleneck + "."
 	} else if unproven {
