@@ -15,8 +15,8 @@ func (p *partCounter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// TestSlowSaveDoesNotSilenceBackup checks that a client hears from the node every second while the
-// node saves its history, and that the backup waits for the save.
+// TestSlowSaveDoesNotSilenceBackup checks that the node sends a part every second while the
+// history is being saved, and that the backup waits for the save.
 func TestSlowSaveDoesNotSilenceBackup(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		const saving = time.Minute + time.Millisecond

@@ -91,7 +91,8 @@ func (s *transitService) newProviderRequest(ctx context.Context, st *policy.Stat
 		text = removal
 	case text == "":
 		analysis := s.deps.Transit.Analyze(ctx, u)
-		if text = s.requestFor(st, u, analysis).RequestText(); text == "" {
+		text = s.requestFor(st, u, analysis).RequestText()
+		if text == "" {
 			return nil, cannotAskProvider("there is nothing to request from %s: %s", u.Name, cmp.Or(analysis.Unknown, "the flow samples show no flood"))
 		}
 	}

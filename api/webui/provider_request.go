@@ -89,7 +89,7 @@ func (v *providerRequestView) Shown() string {
 
 func handleSendProviderRequest(ctx context.Context, api *API, f *form) (outcome, error) {
 	text, err := base64.RawURLEncoding.DecodeString(f.PostFormValue("shown"))
-	if err != nil || len(text) == 0 { // The leader would replace an empty text with one that nobody has read.
+	if err != nil || len(text) == 0 { // The leader would replace an empty text with one that the operator has not seen.
 		return outcome{}, status.Error(codes.FailedPrecondition, "the form did not contain the request, so nothing was sent; read it, and send it again")
 	}
 	r, err := api.Transit.SendProviderRequest(ctx, &pb.SendProviderRequestRequest{
@@ -111,7 +111,7 @@ func showSentRequests(ctx context.Context, api *API, r *pageRequest) (any, error
 	return sentRequestsView{sent}, err
 }
 
-// Advice returns what a person should do, without the command, for which the page has a button.
+// Advice returns the advice without its command, because the page has a button for that.
 func (v sentRequestsView) Advice() string {
 	text, command := display.NextStep(v.GetProgress())
 	if command != "" {

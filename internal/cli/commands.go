@@ -26,7 +26,7 @@ func NewReadCommand[R any](a *App, use, short, long string, args cobra.Positiona
 	})
 }
 
-// Write holds what every request for a change carries.
+// Write holds the fields that all requests for a change have.
 type Write struct {
 	Reason string
 

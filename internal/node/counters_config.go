@@ -83,11 +83,13 @@ func (c *Config) shareRouterCredentials(s *strict.Section) {
 	for i := range c.Counters.Routers {
 		switch r := &c.Counters.Routers[i]; r.Reader {
 		case junosSNMP:
-			if r.SNMP = cmp.Or(r.SNMP, c.SNMP); r.SNMP == (SNMP{}) {
+			r.SNMP = cmp.Or(r.SNMP, c.SNMP)
+			if r.SNMP == (SNMP{}) {
 				s.AddProblem(itemKey("counters.routers", i, "snmp"), "is missing; write snmp: {user: tidegate, password_secret: snmp} here or at the top level")
 			}
 		case iosxrGNMI:
-			if r.GNMI = cmp.Or(r.GNMI, c.GNMI); r.GNMI == (GNMI{}) {
+			r.GNMI = cmp.Or(r.GNMI, c.GNMI)
+			if r.GNMI == (GNMI{}) {
 				s.AddProblem(itemKey("counters.routers", i, "gnmi"),
 					"is missing; write gnmi: {user: tidegate, password_secret: gnmi, ca: routers.pem} here or at the top level")
 			}

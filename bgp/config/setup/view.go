@@ -79,7 +79,7 @@ func (v *view) Hold() int { return int(v.Router.HoldTime / time.Second) }
 // Keepalive returns the keepalive interval in seconds.
 func (v *view) Keepalive() int { return max(1, v.Hold()/3) }
 
-// A family holds what differs between IPv4 and IPv6. It prints as "ipv4" or "ipv6".
+// A family holds the values that differ between IPv4 and IPv6. It prints as "ipv4" or "ipv6".
 type family struct {
 	IPv6    bool
 	Version int    // 4 or 6

@@ -197,7 +197,8 @@ func importNetBoxCommand(a *cli.App) *cobra.Command {
 				if err != nil {
 					return &client.UsageError{Text: fmt.Sprintf("cannot read the token: %v", err)}
 				}
-				if token = strict.ParseSecret(data); token == "" {
+				token = strict.ParseSecret(data)
+				if token == "" {
 					return &client.UsageError{Text: fmt.Sprintf("the token file %q is empty", tokenFile)}
 				}
 			}

@@ -120,7 +120,7 @@ func (d *diversions) addASPA(customer uint32, providers []uint32) {
 	}
 }
 
-// A verdict is what the RPKI says about a route, apart from its prefix. Routes with equal verdicts
+// A verdict is the RPKI status of a route, apart from its prefix. Routes with equal verdicts
 // share one message.
 type verdict struct {
 	upstream string

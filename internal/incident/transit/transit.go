@@ -80,7 +80,7 @@ type Analysis struct {
 	// Received is the total rate. Unexplained is the part that is neither a flood nor usual
 	// traffic.
 	Received, Unexplained float64
-	// Capacity is what the circuit could carry at the time, or 0 if that is unknown.
+	// Capacity is the capacity of the circuit at the time, or 0 if that is unknown.
 	Capacity float64
 	// Usual is the total rate before the circuit filled. It is meaningful only if HasBaseline is
 	// true, and so are the filters' costs.

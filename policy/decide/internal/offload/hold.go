@@ -100,7 +100,7 @@ func advanceOffloads(s *policy.State, m *record.Mitigation, rate flowspec.BytesP
 	return &next
 }
 
-// presentCapacity returns what the circuits of an upstream can carry now, or 0 if that is unknown.
+// presentCapacity returns the current capacity of an upstream's circuits, or 0 if it is unknown.
 func presentCapacity(u *inventory.Upstream, loads []record.LinkLoad) flowspec.BytesPerSecond {
 	for _, load := range loads {
 		if load.Upstream == u.Name {
